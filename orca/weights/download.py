@@ -10,7 +10,7 @@ import shutil
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 import msgspec
 
@@ -26,6 +26,8 @@ _COMMIT: Final = re.compile("[0-9a-f]{40}")
 _PREFERRED: Final = ("q4_k_m", "q4_0", "q8_0")
 _PART: Final = "-of-"
 """Marks the names of split GGUF files."""
+_Test: TypeAlias = Callable[[Path], None] | None
+"""Raises an OrcaError if the model in a file does not work."""
 
 
 class Source(msgspec.Struct, frozen=True, kw_only=True):
@@ -128,24 +130,33 @@ def _too_large(name: str, size: int, memory_bytes_max: float) -> InvalidRequestE
     )
 
 
-def _activate(model: Path, memory_bytes_max: float) -> Path:
-    """Make `model` the newest and thereby active one. One that does not fit is kept, as the oldest."""
+def _activate(model: Path, memory_bytes_max: float, test: _Test) -> Path:
+    """Make `model` the newest and thereby active one. One that does not fit or fails `test` is kept, as the oldest."""
+    # This comes first, so that nodes do not switch to the model during its test, or if the test is interrupted.
+    os.utime(model, (0, 0))
     size = model.stat().st_size
     if needed_bytes(size) > memory_bytes_max:
-        os.utime(model, (0, 0))
         raise _too_large(model.stem, size, memory_bytes_max)
+    if test is not None:
+        test(model)
     model.touch()
     return model
 
 
 def get_model(
-    source: Source, folder: Path, memory_bytes_max: float = math.inf, on_fallback: Callable[[str], None] | None = None
+    source: Source,
+    folder: Path,
+    memory_bytes_max: float = math.inf,
+    on_fallback: Callable[[str], None] | None = None,
+    *,
+    test: _Test = None,
 ) -> Path:
     """Download the model into `folder` if needed, make it the active model, and return its path.
 
     If the source's ready file cannot be fetched, `on_fallback` gets the reason, and the full weights are converted.
     An interrupted download resumes. Raises NotAvailableError, NotFoundError, InvalidRequestError (also for a model
-    that needs more than `memory_bytes_max`), or OSError if `folder` is not writable.
+    that needs more than `memory_bytes_max`), or OSError if `folder` is not writable. The model becomes active only
+    if it passes `test`.
     """
     folder.mkdir(parents=True, exist_ok=True)
     with _locked(folder):
@@ -159,7 +170,7 @@ def get_model(
                 model = _download(source, folder)
                 for unfinished in folder.glob(f".{glob.escape(Path(source.ready.file).stem)}-*"):
                     shutil.rmtree(unfinished)
-        return _activate(model or _download(source, folder), memory_bytes_max)
+        return _activate(model or _download(source, folder), memory_bytes_max, test)
 
 
 def _installed(source: Source, folder: Path) -> Path | None:
@@ -194,15 +205,17 @@ def _download(source: Source, folder: Path) -> Path:
     return target
 
 
-def import_folder(given: Path, folder: Path, memory_bytes_max: float = math.inf) -> Path:
+def import_folder(given: Path, folder: Path, memory_bytes_max: float = math.inf, *, test: _Test = None) -> Path:
     """Like `get_model`, but convert the already downloaded model in `given`."""
     if not (given / CONFIG).is_file():
         raise NotFoundError(f"{given} is not a model directory: {CONFIG} is missing")
     folder.mkdir(parents=True, exist_ok=True)
     with _locked(folder):
         target = folder / f"{given.absolute().name}{ENDING}"
-        _convert_atomically(given, target, given.absolute().name)
-        return _activate(target, memory_bytes_max)
+        candidate = _candidate_path(target)
+        _convert_atomically(given, candidate, given.absolute().name)
+        _activate(candidate, memory_bytes_max, test)
+        return candidate.replace(target)
 
 
 def check_gguf(given: Path) -> None:
@@ -212,16 +225,24 @@ def check_gguf(given: Path) -> None:
             raise InvalidRequestError(f"{given} is not a GGUF file", hint=f"give a {ENDING} file or a model's folder")
 
 
-def import_file(given: Path, folder: Path, memory_bytes_max: float = math.inf) -> Path:
+def import_file(given: Path, folder: Path, memory_bytes_max: float = math.inf, *, test: _Test = None) -> Path:
     """Like `get_model`, but copy the GGUF file `given` unless it is already in `folder`."""
     check_gguf(given)
     folder.mkdir(parents=True, exist_ok=True)
     with _locked(folder):
         target = folder / given.name
-        if not (target.exists() and target.samefile(given)):
-            with replacing(target, target.with_suffix(".part")) as part:
-                shutil.copyfile(given, part)
-        return _activate(target, memory_bytes_max)
+        if target.exists() and target.samefile(given):
+            return _activate(target, memory_bytes_max, test)
+        candidate = _candidate_path(target)
+        with replacing(candidate, target.with_suffix(".part")) as part:
+            shutil.copyfile(given, part)
+        _activate(candidate, memory_bytes_max, test)
+        return candidate.replace(target)
+
+
+def _candidate_path(target: Path) -> Path:
+    """Return where to write a model until it is accepted, so that it does not overwrite one that works."""
+    return target.with_suffix(f".candidate{ENDING}") if target.exists() else target
 
 
 def _convert_atomically(folder: Path, target: Path, name: str) -> None:

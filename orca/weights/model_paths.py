@@ -37,10 +37,17 @@ def list_models(folder: Path) -> tuple[Path, ...]:
 
 
 def find_model(environ: Mapping[str, str], memory_bytes_max: float = math.inf) -> Path | None:
-    """Return this user's latest model that fits the limit, or else root's unless $ORCA_MODELS_DIR is set."""
+    """Return this user's latest model that fits the limit, or else root's unless $ORCA_MODELS_DIR is set.
+
+    A model that `orca model get` has rejected has the modification time 0, and is returned only if no other fits.
+    """
     folders = (models_dir(environ), *(() if environ.get("ORCA_MODELS_DIR") else (_SYSTEM_DIR,)))
+    rejected = None
     for file in (file for folder in folders for file in list_models(folder)):
         with contextlib.suppress(OSError):  # removed since it was listed
-            if needed_bytes(file.stat().st_size) <= memory_bytes_max:
-                return file
-    return None
+            status = file.stat()
+            if needed_bytes(status.st_size) <= memory_bytes_max:
+                if status.st_mtime_ns:
+                    return file
+                rejected = rejected or file
+    return rejected

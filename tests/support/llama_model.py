@@ -4,11 +4,14 @@ import importlib.util
 import json
 import random
 import struct
+import tempfile
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final, TypeAlias
 
 import numpy as np
+
+from orca.weights.gguf_conversion import convert
 
 Array: TypeAlias = np.ndarray[Any, np.dtype[np.float64]]
 INSTALL = ".ci/install-model"
@@ -83,6 +86,12 @@ class TinyModel:
         text = json.dumps(header).encode()
         (folder / "model.safetensors").write_bytes(struct.pack("<Q", len(text)) + text + body)
         return folder
+
+    def write_gguf(self, file: Path) -> Path:
+        """Write the model as llama.cpp reads it."""
+        with tempfile.TemporaryDirectory() as folder:
+            convert(self.write(Path(folder)), file, "tiny")
+        return file
 
     def score(self, context: str, ending: str) -> float:
         """The log-probability of `ending` after `context`, computed directly in 64 bits."""

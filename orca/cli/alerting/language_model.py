@@ -1,8 +1,11 @@
 """`orca model`: list and download the language model of this host's nodes, or of a cluster."""
 
 import importlib.util
+import os
+import shlex
 import sys
 from contextlib import nullcontext
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -164,8 +167,9 @@ def _get(console: "Console", names: list[str], memory_bytes_max: int) -> None:
     from orca.weights.model_paths import models_dir
 
     folder = models_dir(console.environ)
+    test = partial(_test_model, console, memory_bytes_max)
     if (path := _local_path(names)) is not None:
-        (import_folder if path.is_dir() else import_file)(path, folder, memory_bytes_max)
+        (import_folder if path.is_dir() else import_file)(path, folder, memory_bytes_max, test=test)
         return
     source = named_source(*names) if names else default_source(memory_bytes_max)
     has_bars = console.err.isatty() and not (console.as_json or console.is_quiet)
@@ -179,7 +183,38 @@ def _get(console: "Console", names: list[str], memory_bytes_max: int) -> None:
 
     console.note(f"downloading {(source.ready or source).repository}")
     with nullcontext() if has_bars else reporting_growth(folder, console.note):
-        get_model(source, folder, memory_bytes_max, on_fallback)
+        get_model(source, folder, memory_bytes_max, on_fallback, test=test)
+
+
+def _test_model(console: "Console", memory_bytes_max: int, file: Path) -> None:
+    """Run one short inference as a node would, if llama.cpp is installed. Raises NotAvailableError if it fails."""
+    import subprocess
+
+    import msgspec
+
+    from orca.child_processes import last_line
+    from orca.errors import NotAvailableError
+    from orca.model.doctor import ModelReport
+
+    if importlib.util.find_spec("llama_cpp") is None:
+        return
+    console.note(f"testing {file.name}")
+    command = (sys.executable, "-m", "node.alerts.local_model.check_process", str(file), str(memory_bytes_max))
+    # Unlike -P, the variable also keeps the worker process from importing files of the current directory.
+    environ = os.environ | {"PYTHONSAFEPATH": "1"}
+    done = subprocess.run(command, env=environ, capture_output=True, check=False)  # noqa: S603 - no shell
+    if done.returncode:
+        raise NotAvailableError(f"cannot test {file}: {last_line(done.stderr) or f'exit code {done.returncode}'}")
+
+    report = msgspec.json.decode(last_line(done.stdout), type=ModelReport)
+    if report.is_fault:
+        raise NotAvailableError(
+            f"{file} failed its test: {report.problem}",
+            hint="the file was kept; if it is damaged, delete it and get it again; otherwise reinstall llama.cpp: run "
+            f"`{shlex.quote(sys.executable)} -m pip uninstall llama-cpp-python`, and repeat this command",
+        )
+    if report.problem:
+        console.warning(f"the model is installed, but was not tested: {report.problem}")
 
 
 def _list(console: "Console", memory_bytes_max: int) -> None:

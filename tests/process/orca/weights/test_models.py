@@ -99,10 +99,20 @@ def test_nodes_use_the_most_recently_fetched_model(tmp_path: Path) -> None:
 
 
 @pytest.fixture(scope="module")
-def hub(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+def ready_file(tmp_path_factory: pytest.TempPathFactory) -> bytes:
+    return TinyModel().write_gguf(tmp_path_factory.mktemp("ready") / "ready.gguf").read_bytes()
+
+
+@pytest.fixture(scope="module")
+def hub(tmp_path_factory: pytest.TempPathFactory, ready_file: bytes) -> Iterator[str]:
     folder = TinyModel().write(tmp_path_factory.mktemp("published"))
     published = {file.name: file.read_bytes() for file in folder.iterdir()}
-    with running_hub({"makers/tiny": published, "makers/ready": {"ready-q8_0.gguf": b"GGUF and so on"}}) as address:
+    repositories = {
+        "makers/tiny": published,
+        "makers/ready": {"ready-q8_0.gguf": ready_file},
+        "makers/damaged": {"ready-q8_0.gguf": b"GGUF and so on"},
+    }
+    with running_hub(repositories) as address:
         yield address
 
 
@@ -116,13 +126,13 @@ def model(folder: Path, hub: str, *words: str) -> "subprocess.CompletedProcess[s
 
 
 @pytest.mark.model
-def test_models_are_fetched_from_the_hub_and_work_offline(tmp_path: Path, hub: str) -> None:
+def test_models_are_fetched_from_the_hub_and_work_offline(tmp_path: Path, hub: str, ready_file: bytes) -> None:
     for name in ("ready", "tiny"):
         done = model(tmp_path, hub, "get", f"makers/{name}", "--json")
         assert done.returncode == 0, done.stderr
     files = [Path(one["file"]) for one in json.loads(done.stdout)["models"]]
     assert [one.name for one in files] == ["tiny-c0ffee00.gguf", "ready-q8_0-c0ffee00.gguf"]
-    assert files[1].read_bytes() == b"GGUF and so on"
+    assert files[1].read_bytes() == ready_file
     assert sorted(tmp_path.glob("models/*")) == sorted(files), "nothing else is left there"
     nowhere = "http://127.0.0.1:1"
     assert model(tmp_path, nowhere, "get", f"makers/tiny@{COMMIT}").returncode == 0
@@ -133,7 +143,7 @@ def test_models_are_fetched_from_the_hub_and_work_offline(tmp_path: Path, hub: s
 @pytest.mark.parametrize(
     ("repository", "content", "name", "reason"),
     [
-        ("makers/ready", b"GGUF and so on", "ready-q8_0", ""),
+        ("makers/damaged", b"GGUF and so on", "ready-q8_0", ""),
         ("makers/ready", b"another file", "tiny", "checksum mismatch"),
         ("makers/none", b"", "tiny", "no public repository makers/none"),
     ],
@@ -154,6 +164,27 @@ def test_ready_file_is_preferred_and_the_weights_are_converted_without_it(
     assert [reason in one for one in reasons] == [True] * bool(reason)
     monkeypatch.delattr(huggingface_hub, "snapshot_download")
     assert get_model(source, tmp_path / "models") == fetched
+
+
+@pytest.mark.model
+def test_download_that_cannot_be_loaded_is_kept_but_does_not_become_active(tmp_path, hub):
+    assert model(tmp_path, hub, "get", "makers/tiny").returncode == 0
+    done = model(tmp_path, hub, "get", "makers/damaged")
+    assert (done.returncode, done.stdout) == (5, "")
+    assert [one.name for one in list_models(tmp_path / "models")] == ["tiny-c0ffee00.gguf", "ready-q8_0-c0ffee00.gguf"]
+
+
+def test_rejected_model_of_a_user_does_not_hide_that_of_root(tmp_path, monkeypatch):
+    own, roots = tmp_path / ".cache/orca/models/own.gguf", tmp_path / "roots.gguf"
+    monkeypatch.setattr("os.geteuid", lambda: 1000)
+    monkeypatch.setattr("orca.weights.model_paths._SYSTEM_DIR", tmp_path)
+    own.parent.mkdir(parents=True)
+    own.touch()
+    os.utime(own, (0, 0))
+    assert find_model({"HOME": str(tmp_path)}) == own
+
+    roots.touch()
+    assert find_model({"HOME": str(tmp_path)}) == roots
 
 
 @pytest.mark.model
