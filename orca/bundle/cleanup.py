@@ -56,7 +56,7 @@ def _pinned_parts() -> Iterator[str]:
 def _references() -> Iterator[str]:
     """Yield the texts that can name a release: the programs that run, such as an old gate, and what would start one."""
     for process in psutil.process_iter(("cmdline", "exe")):
-        yield from (process.info["cmdline"] or ())[:1]
+        yield " ".join(process.info["cmdline"] or ())
         yield process.info["exe"] or ""
 
     yield os.path.realpath("/usr/local/bin/orca")

@@ -121,7 +121,7 @@ def test_file_runs_a_node_on_a_host_with_only_busybox_and_glibc(executable, tmp_
         shutil.copy(path, root / path.relative_to("/"))
     os.link(executable, root / "bin/orca")
 
-    inside = "busybox --install /bin; ip link set lo up; orca demo; /opt/orca-releases/*/bin/python -I -"
+    inside = "/bin/busybox --install /bin; ip link set lo up; orca demo; /opt/orca-releases/*/bin/python -I -"
     mounts = "; ".join(f"mount --rbind /{name} {name}" for name in ("dev", "proc", "sys"))
     script = f"cd {shlex.quote(str(root))}; {mounts}; exec /usr/sbin/chroot . /bin/busybox sh -ec {shlex.quote(inside)}"
     done = run("unshare", "--mount", "--net", "sh", "-ec", script, stdin=IMPORT_EVERYTHING, HOME="/root")
@@ -197,7 +197,8 @@ def test_host_with_musl_is_named(executable, tmp_path):
     (tmp_path / "lib/ld-musl-x86_64.so.1").touch()
     os.link(executable, tmp_path / "bin/orca")
 
-    done = run("/usr/sbin/chroot", tmp_path, "/bin/busybox", "sh", "-c", "busybox --install /bin; orca --version")
+    script = "/bin/busybox --install /bin; orca --version"
+    done = run("/usr/sbin/chroot", tmp_path, "/bin/busybox", "sh", "-c", script)
 
     assert "this host has musl" in only_error(done)
 
