@@ -10,6 +10,7 @@ from consensus.scheduler.failover.status import failover_views, uses_failover
 from node.app_data.failover_events import FailoverEvents
 from node.app_data.postgres.events import DatabaseEvents
 from node.core.observed_state_watch import WatchedObservedTable
+from node.core.wakeup import Wakeup
 from node.store.event_log import EventLog
 from node.store.event_recorder import EventRecorder
 from orca.model.failover_view import FailoverView
@@ -20,11 +21,12 @@ _REFRESH_S: Final = 10.0
 
 
 async def monitor_databases(
-    replica: ReplicaDriver, observed: WatchedObservedTable, log: EventLog, record: EventRecorder
+    replica: ReplicaDriver, observed: WatchedObservedTable, log: EventLog, record: EventRecorder, decided: Wakeup
 ) -> None:
-    """Run until cancelled."""
+    """Run until cancelled. `decided` signals changes of the state."""
     events = DatabaseEvents(log.retained)
     while True:
+        heard = decided.count
         changes, state = observed.changes, replica.state
         reports = {
             service: reports_of(group, state.allocations_of(service), observed.statuses.get, observed.nodes)
@@ -32,23 +34,32 @@ async def monitor_databases(
         }
         for draft in events.step(state, reports, trio.current_time(), is_leader=replica.is_leader):
             record.add(draft)
-        await trio.sleep(_CHECK_S / 10 if reports else _CHECK_S)
-        with trio.move_on_after(_CHECK_S):
-            await observed.wait_change(changes)
+
+        if reports:
+            await trio.sleep(_CHECK_S / 10)
+            with trio.move_on_after(_CHECK_S):
+                await observed.wait_change(changes)
+        else:
+            await trio.sleep(_CHECK_S)
+            await decided.wait(heard)
 
 
 async def monitor_projects(
-    replica: ReplicaDriver, observed: WatchedObservedTable, log: EventLog, record: EventRecorder
+    replica: ReplicaDriver, observed: WatchedObservedTable, log: EventLog, record: EventRecorder, decided: Wakeup
 ) -> None:
-    """Run until cancelled."""
+    """Run until cancelled. `decided` signals changes of the state."""
     events = FailoverEvents(log.retained)
     views: tuple[FailoverView, ...] = ()
     seen, refresh_at = None, 0.0
     while True:
+        heard = decided.count
         state, now = replica.state, trio.current_time()
         if (state.revision, observed.changes) != seen or now >= refresh_at:
             seen, refresh_at = (state.revision, observed.changes), now + _REFRESH_S
             views = failover_views(replica.situation()) if uses_failover(state) else ()
         for draft in events.step(state, views, now, is_leader=replica.is_leader):
             record.add(draft)
+
         await trio.sleep(_CHECK_S)
+        if not views and not uses_failover(replica.state):
+            await decided.wait(heard)

@@ -103,6 +103,8 @@ def volume_feature(  # noqa: PLR0913 - a composition root
     operations = VolumeOperations(context, cluster.proposer, cluster.reader, inventory, partial(pin_last_data, history))
     declared = StandbyReconciler(cluster.replica, operations)
     readiness = StandbyReadiness(cluster.local_node, lambda: context.state, fetch, node.data_path)
+    decided = cluster.changes.decided
+    monitored = (cluster.replica, node.observed, node.events, node.record, decided)
     return Feature(
         routes=routes_of(
             VolumeAdminEndpoints(operations),
@@ -113,10 +115,10 @@ def volume_feature(  # noqa: PLR0913 - a composition root
         tasks={
             "volume transfers": driver.run,
             "volume events": TransferEvents(context, node.events, lambda: declared.failures).run,
-            "database monitor": partial(monitor_databases, cluster.replica, node.observed, node.events, node.record),
-            "failover monitor": partial(monitor_projects, cluster.replica, node.observed, node.events, node.record),
-            "declared standbys": declared.run,
+            "database monitor": partial(monitor_databases, *monitored),
+            "failover monitor": partial(monitor_projects, *monitored),
+            "declared standbys": partial(declared.run, decided),
             "standby readiness": readiness.run,
-            "failover moves": partial(gather_volumes, context, operations),
+            "failover moves": partial(gather_volumes, context, operations, decided),
         },
     )

@@ -6,6 +6,7 @@ are built against a very old one. These functions always use the host's C librar
 
 import ctypes
 import os
+from pathlib import Path
 from typing import Final
 
 _MFD_CLOEXEC: Final = 0x1
@@ -58,6 +59,16 @@ def copy_descriptor_of(pid: int, descriptor: int) -> int:
         return _checked(_libc.syscall(_SYS_PIDFD_GETFD, process, descriptor, 0))
     finally:
         os.close(process)
+
+
+def open_inotify() -> int:
+    """Return the descriptor of a new inotify instance. Child processes do not inherit it. Raises OSError."""
+    return _checked(_libc.inotify_init1(os.O_CLOEXEC))
+
+
+def add_inotify_watch(descriptor: int, path: Path, mask: int) -> int:
+    """Watch `path` for the events in `mask`, and return the number that those events carry. Raises OSError."""
+    return _checked(_libc.inotify_add_watch(descriptor, os.fsencode(path), ctypes.c_uint32(mask)))
 
 
 def _checked(result: int) -> int:

@@ -34,6 +34,10 @@ class LogFiles(Protocol):
 
     entry_start: ClassVar[bytes]
 
+    @property
+    def directory(self) -> Path:
+        """The directory of the files, which no other instance writes to. It may not exist yet."""
+
     def paths(self) -> list[Path]:
         """Return the existing files, newest first."""
 

@@ -215,7 +215,7 @@ class Services:
             tasks={
                 "event-triggered jobs": self._event_jobs.run,
                 "updates": self._updates.run,
-                "copies": self._previews.run,
+                "copies": partial(self._previews.run, cluster.changes.decided),
                 "followed tags": partial(follower.run, cluster.changes.decided, lambda: cluster.replica.is_leader),
                 "autoscaling": self._autoscaler.run,
                 "scale from zero": self.scale_from_zero.run,

@@ -9,6 +9,7 @@ from consensus.scheduler.failover.volumes import gathering_moves
 from consensus.state.cluster import ClusterState
 from node.app_data.volumes.transfer.context import TransferContext
 from node.app_data.volumes.volume_operations import VolumeOperations
+from node.core.wakeup import Wakeup
 from orca.errors import OrcaError
 from orca.model.roles_and_ca_states import Author
 from orca.model.volume_view import MovePhase, MoveRequest
@@ -20,9 +21,13 @@ MOVE_RETRY_MS: Final = 600_000
 _AUTHOR: Final = Author(actor="failover")
 
 
-async def gather_volumes(context: TransferContext, operations: VolumeOperations) -> None:
-    """On the leader, move the volumes that are on other nodes to the owner of their project. Runs until cancelled."""
+async def gather_volumes(context: TransferContext, operations: VolumeOperations, decided: Wakeup) -> None:
+    """On the leader, move the volumes that are on other nodes to the owner of their project.
+
+    Runs until cancelled. `decided` signals changes of the state.
+    """
     while True:
+        heard = decided.count
         if context.state.failover and context.replica.is_leader:
             for volume, owner in list(gathering_moves(context.state)):
                 if _has_failed_lately(context.state, volume, context.clock.wall()):
@@ -31,7 +36,10 @@ async def gather_volumes(context: TransferContext, operations: VolumeOperations)
                     await operations.move(volume, MoveRequest(to=owner), _AUTHOR)
                 except OrcaError as error:
                     _log.debug("cannot move a volume to its project", volume=volume, reason=error.message)
+
         await trio.sleep(CHECK_S)
+        if not context.state.failover:
+            await decided.wait(heard)
 
 
 def _has_failed_lately(state: ClusterState, volume: str, now_ms: int) -> bool:

@@ -7,6 +7,7 @@ import trio
 from consensus.driver import ReplicaDriver
 from consensus.state.declared_standbys import standby_changes
 from node.app_data.volumes.volume_operations import VolumeOperations
+from node.core.wakeup import Wakeup
 from orca.errors import OrcaError
 from orca.model.roles_and_ca_states import Author
 
@@ -22,9 +23,10 @@ class StandbyReconciler:
         self._volumes = volumes
         self.failures: dict[str, str] = {}
 
-    async def run(self) -> None:
-        """Run until cancelled."""
+    async def run(self, decided: Wakeup) -> None:
+        """Run until cancelled. `decided` signals changes of the state and of the leader."""
         while True:
+            heard = decided.count
             failures = {}
             for volume, request in list(standby_changes(self._replica.state)) if self._replica.is_leader else ():
                 try:
@@ -32,4 +34,7 @@ class StandbyReconciler:
                 except OrcaError as error:
                     failures[volume] = f"cannot set up the standby: {error.message}"
             self.failures = failures
+
             await trio.sleep(_CHECK_S)
+            if not failures:
+                await decided.wait(heard)

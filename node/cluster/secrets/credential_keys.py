@@ -17,6 +17,7 @@ from consensus.state.commands.spec_credentials import KEY_PREFIX, AddCredentialK
 from node.cluster.pki.data_keys import DataKeys
 from node.cluster.pki.envelope_encryption import DATA_KEY_BYTES
 from node.core.proposer import Proposer
+from node.core.wakeup import Wakeup
 from node.store.lmdb_environment import Environment
 from node.store.transaction import Database
 from orca.errors import NotAvailableError, OrcaError, StoreCorruptError
@@ -91,14 +92,20 @@ class CredentialKeys:
             at_ms = self._proposer.clock.wall()
             await self._proposer.commit(AddCredentialKey(at_ms=at_ms, version=version, ciphertext=ciphertext))
 
-    async def run(self) -> None:
-        """Fetch new keys before they are needed, until cancelled."""
+    async def run(self, decided: Wakeup) -> None:
+        """Fetch new keys before they are needed, until cancelled. `decided` signals changes of the state."""
         while True:
+            heard = decided.count
+            is_loaded = False
             names = [secret for secret in self._proposer.state.secrets if secret.startswith(KEY_PREFIX)]
             with contextlib.suppress(OrcaError):  # a replica that needs the key reports the reason
                 await self.load(int(name.removeprefix(KEY_PREFIX)) for name in names)
+                is_loaded = True
             await self._save()
+
             await trio.sleep(POLL_S)
+            if is_loaded and not self._unsaved:
+                await decided.wait(heard)
 
     async def _save(self) -> None:
         """A full disk does not keep a replica from starting; `run` tries again."""

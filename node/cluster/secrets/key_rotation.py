@@ -26,6 +26,7 @@ from node.cluster.pki.envelope_encryption import DATA_KEY_BYTES
 from node.cluster.pki.renewal_policy import retry_s
 from node.cluster.pki.rotation_policy import is_wrapper
 from node.core.proposer import raise_if_rejected
+from node.core.wakeup import Wakeup
 from orca.clock_rng_ids import Clock, IdSource
 from orca.errors import ConflictError, NotAvailableError, OrcaError
 from orca.model.ids import NodeId, RequestId
@@ -205,11 +206,12 @@ class ExposedKeyRotator:
         self._clock = clock
         self._others = others
 
-    async def run(self) -> None:
-        """Check every second until cancelled."""
+    async def run(self, decided: Wakeup) -> None:
+        """Check every second while a key is exposed, until cancelled. `decided` signals changes of the state."""
         failures = 0
         not_before = self._clock.now()
         while True:
+            heard = decided.count
             if self._clock.now() >= not_before and self.is_due():
                 try:
                     version = await self._rotation.replace_exposed(Author(actor=f"node:{self._node}"))
@@ -220,11 +222,18 @@ class ExposedKeyRotator:
                 else:
                     failures = 0
                     _log.info("rotated the data key after a node removal", version=version)
+
             await trio.sleep(POLL_S)
+            if not _has_exposed_key(self._replica.state):
+                await decided.wait(heard)
 
     def is_due(self) -> bool:
         """Return whether this node should rotate the key now."""
         state = self._replica.state
-        if not any(key.is_exposed for key in state.data_keys.values()):
+        if not _has_exposed_key(state):
             return False
         return is_wrapper(state, max(state.data_keys), self._node, self._replica.leader, frozenset(self._others()))
+
+
+def _has_exposed_key(state: ClusterState) -> bool:
+    return any(key.is_exposed for key in state.data_keys.values())

@@ -13,6 +13,7 @@ from consensus.state.commands import EncryptedEntry, MoveSecret
 from consensus.state.own_secrets import movable, own_id
 from node.cluster.secrets.encryption_interface import Vault
 from node.core.proposer import Proposer
+from node.core.wakeup import Wakeup
 from orca.errors import OrcaError
 from orca.model.roles_and_ca_states import Author
 
@@ -30,17 +31,21 @@ class OwnSecretMigration:
         self._by = by
         self._is_responsible = is_responsible
 
-    async def run(self) -> None:
-        """Check after each change of the state until cancelled."""
+    async def run(self, decided: Wakeup) -> None:
+        """Check after each change of the state, which `decided` signals, until cancelled."""
         done = None
         while True:
+            heard = decided.count
             revision = self._proposer.state.revision
             if revision != done and self._is_responsible():
                 if await self.move_all():
                     done = revision
                 else:
                     await trio.sleep(RETRY_S)
+
             await trio.sleep(POLL_S)
+            if not movable(self._proposer.state):
+                await decided.wait(heard)
 
     async def move_all(self) -> bool:
         """Move each secret with a command of its own; return whether all succeeded."""

@@ -17,6 +17,7 @@ from consensus.state.schema_gates import SchemaGate
 from node.cluster.secrets.spec_credentials import SpecCredentials, stored_revisions, stored_specs
 from node.core.credential_masking import MASK, KnownValues, ciphertexts_in, fits_mask
 from node.core.proposer import Proposer
+from node.core.wakeup import Wakeup
 from orca.errors import OrcaError
 from orca.model.credential_rules import is_external_credential
 from orca.model.ids import ProjectName, ServiceId
@@ -26,6 +27,8 @@ from orca.model.spec_texts import TextField, replace_texts, text_fields
 _log = structlog.get_logger("orca.secrets")
 POLL_S: Final = 1.0
 RETRY_S: Final = 10.0
+RECHECK_S: Final = 30.0
+"""A node can become responsible without a signal, when another one only falls silent."""
 KEY_SPREAD_S: Final = 2.0
 """Time for workers to fetch a new key before the specs of their running replicas need it."""
 _BATCH_BYTES: Final = 512 * 1024
@@ -87,11 +90,13 @@ class SpecEncryption:
         replaced = [value for name, value in earlier if is_external_credential(name, value)]
         return await trio.to_thread.run_sync(KnownValues, specs, (*values, *declared, *replaced))
 
-    async def run(self) -> None:
-        """Encrypt what was stored before the schema allowed it, until cancelled."""
+    async def run(self, decided: Wakeup) -> None:
+        """Encrypt what was stored before the schema allowed it, until cancelled. `decided` signals state changes."""
         checked: dict[ProjectName, list[ServiceSpec]] = {}
         checked_at = None
         while True:
+            heard = decided.count
+            has_failed = False
             state = self._proposer.state
             if (
                 state.schema >= SchemaGate.SPEC_CREDENTIALS
@@ -108,9 +113,13 @@ class SpecEncryption:
                         _log.warning("failed to encrypt stored credentials", project=project, reason=error.message)
                         del present[project]
                         checked_at = None
+                        has_failed = True
                         await trio.sleep(RETRY_S)
                 checked = present
+
             await trio.sleep(POLL_S)
+            if not has_failed:
+                await decided.wait(heard, RECHECK_S)
 
     async def encrypt_project(self, project: ProjectName) -> None:
         """Encrypt the credentials that the revisions of `project` have in plain text."""

@@ -37,6 +37,11 @@ class WorkLog:
         self._has_lost_thread = False
         self._last_line_ms = 0
 
+    @property
+    def has_trace(self) -> bool:
+        """Whether it has logged a stack trace, without which it never counts as stalled."""
+        return self._trace_ms is not None
+
     def add(self, times_ms: Sequence[int], texts: Sequence[str]) -> None:
         """Take the next lines."""
         if len(texts) > LINES_MAX:

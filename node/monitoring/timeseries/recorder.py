@@ -12,6 +12,7 @@ from node.core.traffic_report import RecentRequests, TrafficReport
 from node.monitoring.alert_rules.services import ERROR_STREAK, STALL_STREAK
 from node.monitoring.timeseries.aggregation import Minute, Recorder
 from node.monitoring.timeseries.custom_alert_rules import CustomRules
+from node.monitoring.timeseries.replica_usage import ReplicaUsage
 from node.monitoring.timeseries.request_rates import (
     STEP_S,
     FailureStreaks,
@@ -19,7 +20,7 @@ from node.monitoring.timeseries.request_rates import (
     TrafficFigures,
     TrafficMetrics,
 )
-from node.monitoring.timeseries.series_names import NODE, read_subject, replica_subject, service_subject
+from node.monitoring.timeseries.series_names import NODE, read_subject, service_subject
 from node.monitoring.timeseries.silent_failure_metrics import SilentFailures
 from node.monitoring.timeseries.store import SeriesStore
 from node.monitoring.timeseries.thresholds import Exceeded, ThresholdMonitor, threshold_message
@@ -32,7 +33,7 @@ from orca.model.allocation import Allocation
 from orca.model.core_api_view import StatsView
 from orca.model.custom_alert_rule import CUSTOM_RULE_PREFIX, OwnRule
 from orca.model.event import EventKind, Severity, VolumeSize
-from orca.model.ids import AllocationId, NodeId, ServiceId
+from orca.model.ids import NodeId, ServiceId
 from orca.model.units import Instant
 
 POLL_S: Final = 5.0
@@ -137,7 +138,7 @@ class MetricsCollector:
         self._figures = TrafficFigures()
         self._ticks = 0
         self._slow: Mapping[str, float] = {}
-        self._used: dict[AllocationId, StatsView] = {}
+        self._usage = ReplicaUsage()
         self._has_room = True
 
     async def run(self) -> None:
@@ -192,16 +193,8 @@ class MetricsCollector:
         own = {**self._source.quick(), **self._slow, "clock_offset_s": self._clock_offset_s()}
         values = {f"{figure} {NODE}": value for figure, value in own.items()}
         watched = {figure: {NODE: value} for figure, value in own.items()}
-        memory = watched["memory_share"] = {}
-        cores, amounts = watched.setdefault("cpu_milli", {}), watched.setdefault("memory_bytes", {})
-        for one in self._used.values():
-            if one.problem:
-                continue
-            subject = replica_subject(one.service, one.slot, one.allocation)
-            values[f"cpu_milli {subject}"] = cores[subject] = one.cpu_milli
-            values[f"memory_bytes {subject}"] = amounts[subject] = one.memory_bytes
-            if one.memory_bytes_max:
-                memory[subject] = one.memory_bytes / one.memory_bytes_max
+        values |= self._usage.series
+        watched |= self._usage.watched
         answers = watched.setdefault("answers_per_s", {})
         for service, rate in self._rates.step(traffic, self._clock.now()).items():
             subject = service_subject(service)
@@ -264,11 +257,10 @@ class MetricsCollector:
         while True:
             began = trio.current_time()
             replicas = self._replica_source.own()
-            known = {one.id for one in replicas}
-            self._used = {name: one for name, one in self._used.items() if name in known}
+            self._usage.keep_only({replica.id for replica in replicas})
             for first in range(0, len(replicas), POLLS_PER_S):
                 for one in await self._replica_source.measure(replicas[first : first + POLLS_PER_S]):
-                    self._used[one.allocation] = one
+                    self._usage.update(one)
                 if first + POLLS_PER_S < len(replicas):
                     await trio.sleep(1)
             await trio.sleep(max(1.0, POLL_S - (trio.current_time() - began)))

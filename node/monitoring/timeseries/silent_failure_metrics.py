@@ -68,6 +68,9 @@ class SilentFailures:
     def _stalled(self, state: ClusterState) -> Iterator[tuple[str, float]]:
         now_ms = host_clock(self._clock).wall()
         for allocation, log in self._logs.items():
+            if not log.has_trace:
+                continue  # true of nearly every replica, and much cheaper to check than the rest
+
             status = self._observed.statuses.get(allocation)
             if status is None or not status.is_ready or status.started_at_ms != log.started_ms:
                 continue  # other rules cover a process that has ended

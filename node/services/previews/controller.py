@@ -13,6 +13,7 @@ from consensus.state.commands.restores import ReportRestore
 from consensus.state.handlers.previews import has_replicas
 from node.core.node_clock import earliest_time
 from node.core.proposer import Proposer
+from node.core.wakeup import Wakeup
 from node.services.previews.status import pool_obstacle
 from orca.clock_rng_ids import IdSource
 from orca.errors import OrcaError
@@ -42,11 +43,14 @@ class PreviewController:
         self._blocked_since: dict[str, float] = {}  # by the ID of the restore
         self._retry_at: dict[ProjectName, float] = {}
 
-    async def run(self) -> None:
-        """Run until cancelled."""
+    async def run(self, decided: Wakeup) -> None:
+        """Run until cancelled. `decided` signals changes of the state."""
         while True:
+            heard = decided.count
             await self._check_previews()
             await trio.sleep(CHECK_S)
+            if not self._proposer.state.project_copies:
+                await decided.wait(heard)
 
     async def _check_previews(self) -> None:
         state = self._proposer.state

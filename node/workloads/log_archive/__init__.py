@@ -4,6 +4,11 @@ The runtime's own log is the write buffer. `recorder` copies what is new in it e
 when an instance is removed. It reads the runtime's files (`file_tail`), or its API if they are out of reach
 (`api_tail`). A workload therefore never waits for the archive.
 
+A silent log is not polled. Once it is copied to its end, the recorder waits for the kernel to report a write to its
+files (`directory_watch`), or for a line on a stream that follows it through the API. Either is only a signal to look
+again: what is copied depends on the cursor alone, so a needless signal cannot repeat a line. A log that cannot be
+watched is polled like one that has output.
+
 `store` appends the lines to the replica's segment file as `blocks`. Each block ends with a cursor into the runtime's
 log, under the same checksum as its lines. After a crash, copying resumes at the last intact block, so no line is lost
 or repeated, although appends are not synced. Whatever cannot be copied is stored as a gap, which searches report.

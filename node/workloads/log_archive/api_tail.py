@@ -2,6 +2,8 @@
 
 from typing import Final
 
+import trio
+
 from node.runtime.interface import LogStream, Runtime
 from node.runtime.log_files import Lines
 from node.workloads.log_archive.blocks import TEXT_BYTES, Batch, Cursor, Gap, Loss
@@ -50,14 +52,35 @@ class ApiTail:
                 start, size, gaps = end, 0, ()
         return batches
 
+    async def wait_for_line(self, cursor: Cursor) -> None:
+        """Wait until the log has a line from a later millisecond than `cursor`, or is removed. Raises OrcaError.
+
+        The stream only signals that there is output. `read` fetches it, because a stream cannot skip a flood.
+        """
+        try:
+            # The last line is included, because it may have been written since the last `read`.
+            async with self._runtime.logs(
+                self._allocation, follow=True, tail=1, since_ms=WallMs(cursor.at_ms)
+            ) as lines:
+                await anext(lines, None)
+        except OrcaError as error:
+            if not _keeps_no_log(error):
+                raise
+            await trio.sleep_forever()
+
     async def _fetch(self, tail: int, cursor: Cursor) -> Lines:
         since_ms = WallMs(cursor.at_ms - _OVERLAP_MS) if cursor.at_ms > _OVERLAP_MS else None
         try:
             async with self._runtime.logs(self._allocation, tail=tail, since_ms=since_ms) as stream:
                 found = [line async for line in stream]
         except OrcaError as error:
-            if "does not support reading" not in error.message:
+            if not _keeps_no_log(error):
                 raise
-            return Lines()  # the `none` log driver
+            return Lines()
         stderr = bytes(one.stream is LogStream.STDERR for one in found)
         return Lines([one.at_ms for one in found], stderr, [one.text.removesuffix("\r") for one in found])
+
+
+def _keeps_no_log(error: OrcaError) -> bool:
+    """Return whether `error` is the engine's response for a container with the `none` log driver."""
+    return "does not support reading" in error.message

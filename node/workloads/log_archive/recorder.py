@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Final, TypeVar
 
 import msgspec
+import structlog
 import trio
 from msgspec.structs import replace
 
@@ -26,6 +27,7 @@ from node.runtime.log_files import LogFiles
 from node.runtime.wasm.logs import WasmLogFiles
 from node.workloads.log_archive.api_tail import LINE_COST, ApiTail
 from node.workloads.log_archive.blocks import Batch, Cursor, Gap, Loss, pack
+from node.workloads.log_archive.directory_watch import DirectoryWatch
 from node.workloads.log_archive.file_tail import FileTail
 from node.workloads.log_archive.flood_limit import FloodLimit
 from node.workloads.log_archive.legacy_previous_logs import import_previous_logs
@@ -40,11 +42,15 @@ from orca.model.spec import RuntimeKind
 
 T = TypeVar("T")
 POLL_S: Final = 1.0
+"""How often the size of a log is checked while it has output that is not copied yet."""
 COPY_S: Final = 5.0
 COPY_BYTES: Final = 32 * 1024
 """New output is copied after `COPY_S`, or sooner if there is this much."""
 WAIT_S_MAX: Final = 5.0
 """The longest that copying may delay a search or the removal of an instance."""
+WATCH_RETRY_S: Final = 60.0
+"""A log that cannot be watched is polled for this long before the next attempt."""
+_log = structlog.get_logger("orca.logs")
 
 
 @dataclass(eq=False)
@@ -52,6 +58,8 @@ class _Instance:
     """An instance whose log is being copied.
 
     `is_uncertain`: it may have been removed or recreated. `is_drained`: its log was read just before a removal.
+    `is_silent`: the last copy found nothing, and began at least `POLL_S` after `stored_at`.
+    `watch` cancels the task that waits for its next output. While that task exists, the log is not polled.
     """
 
     allocation: AllocationId
@@ -63,8 +71,23 @@ class _Instance:
     is_uncertain: bool = True
     is_drained: bool = False
     is_due: bool = True
+    is_silent: bool = False
     copied_at: float = -math.inf
+    stored_at: float = -math.inf
+    watch: trio.CancelScope | None = None
+    watch_failed_at: float = -math.inf
     lock: trio.Lock = field(default_factory=trio.Lock)
+
+    def may_be_watched(self, now: float) -> bool:
+        """Return whether nothing but new output can give it work, and no watch has failed lately."""
+        is_busy = self.is_due or self.is_uncertain or self.lock.locked()
+        return not is_busy and now >= self.watch_failed_at + WATCH_RETRY_S
+
+    def resume_polling(self) -> None:
+        """End the wait for its next output."""
+        self.is_silent = False
+        if self.watch is not None:
+            self.watch.cancel()
 
 
 @dataclass(kw_only=True, eq=False)
@@ -96,6 +119,10 @@ class LogRecorder:
         """Note an event of a runtime."""
         if isinstance(event, RuntimeStateChanged):
             self._unlisted[kind] = self.runtimes[kind]
+            # While the engine is down, each followed stream would try to reconnect ten times a second.
+            for one in self._instances.values():
+                if one.runtime.kind is kind:
+                    one.resume_polling()
         elif not isinstance(event, InstanceRemoved) or event.allocation in self._instances:
             one = self._track(kind, event.allocation)
             one.is_due = True
@@ -143,19 +170,49 @@ class LogRecorder:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._sweep)
             nursery.start_soon(self._discover)
-            polled_at = -math.inf
+            directories = DirectoryWatch(nursery)
+            poll_at = -math.inf
             while True:
-                heard, now = self._wakeup.count, trio.current_time()
-                idle = [one for one in self._instances.values() if not one.lock.locked()]
-                if idle and now >= polled_at + POLL_S:
-                    polled_at = now
-                    for one in await trio.to_thread.run_sync(_due, idle, now):
-                        one.is_due = True
-                for one in idle:
-                    if one.is_due:
+                heard = self._wakeup.count
+                if trio.current_time() >= poll_at:
+                    poll_at = trio.current_time() + POLL_S
+                    await self._poll(nursery, directories)
+
+                for one in self._instances.values():
+                    if one.is_due and not one.lock.locked():
                         one.is_due = False
                         nursery.start_soon(self._update, one)
-                await self._wakeup.wait(heard, POLL_S if self._instances else math.inf)
+
+                is_polling = any(one.watch is None for one in self._instances.values())
+                await self._wakeup.wait(heard, poll_at - trio.current_time() if is_polling else math.inf)
+
+    async def _poll(self, nursery: trio.Nursery, directories: DirectoryWatch) -> None:
+        """Check the logs that are not watched. Mark those that should be copied, and watch those that are silent."""
+        polled = [one for one in self._instances.values() if one.watch is None and not one.lock.locked()]
+        if not polled:
+            return
+
+        now = trio.current_time()
+        backlogs = await trio.to_thread.run_sync(lambda: [_backlog_bytes(one, now) for one in polled])
+        for one, backlog in zip(polled, backlogs, strict=True):
+            if backlog >= COPY_BYTES or (backlog and now >= one.copied_at + COPY_S):
+                one.is_due = True
+            elif not backlog and one.may_be_watched(now):
+                one.watch = trio.CancelScope()
+                nursery.start_soon(self._watch, one, one.watch, directories)
+
+    async def _watch(self, one: _Instance, scope: trio.CancelScope, directories: DirectoryWatch) -> None:
+        """Wait for the next output of a silent instance, and then have it polled again."""
+        try:
+            with scope:
+                await _wait_for_output(one, directories)
+        except (OrcaError, OSError) as error:
+            one.watch_failed_at = trio.current_time()
+            _log.debug("cannot watch a log, so it is polled", allocation=one.allocation, reason=str(error))
+        finally:
+            one.watch = None
+            one.is_silent = False
+            self._wakeup.notify()
 
     async def _sweep(self) -> None:
         while True:
@@ -193,6 +250,7 @@ class LogRecorder:
             if self._instances.get(one.allocation) is not one:
                 return True
             one.copied_at, one.is_due = trio.current_time(), False
+            one.resume_polling()  # the copy may move the cursor, replace the tail or find the instance gone
             try:
                 if one.tail is None and one.origin is not None and one.runtime.kind is RuntimeKind.WASM:
                     one.tail = FileTail(WasmLogFiles(self.wasm_logs / one.allocation))  # it outlives the process
@@ -208,6 +266,9 @@ class LogRecorder:
                         del self._instances[one.allocation]
             except (OrcaError, OSError):
                 return False
+
+            # A followed stream misses lines from the cursor's millisecond or before, which may be logged a little late.
+            one.is_silent = one.copied_at >= one.stored_at + POLL_S
             return True
 
     async def _locate(self, one: _Instance) -> None:
@@ -283,6 +344,7 @@ class LogRecorder:
 
         redacted = await self._in_thread(write)
         one.cursor = batch.cursor
+        one.stored_at = trio.current_time()
         self.counts["stored",] += len(lines)
         self.counts["dropped",] += sum(gap.lines for gap in batch.gaps)
         self.on_lines(one.allocation, lines.times_ms, lines.texts)
@@ -316,17 +378,29 @@ def _is_wasm(one: _Instance) -> bool:
     return one.runtime.kind is RuntimeKind.WASM
 
 
-def _due(instances: list[_Instance], now: float) -> list[_Instance]:
-    """Return the instances whose logs should be copied now. Blocks."""
-    found = []
-    for one in instances:
-        backlog, tail = 1, one.tail
-        if isinstance(tail, FileTail) and not one.is_uncertain:
-            with contextlib.suppress(OSError):
-                backlog = tail.backlog_bytes(one.cursor or Cursor())
-        if backlog >= COPY_BYTES or (backlog and now >= one.copied_at + COPY_S):
-            found.append(one)
-    return found
+def _backlog_bytes(one: _Instance, now: float) -> int:
+    """Estimate how much output is not copied yet. Return 1 if only a copy can tell. Blocks."""
+    tail = one.tail
+    if one.is_uncertain or tail is None:
+        return 1
+    if isinstance(tail, ApiTail):
+        return 0 if one.is_silent and one.may_be_watched(now) else 1
+    try:
+        return tail.backlog_bytes(one.cursor or Cursor())
+    except OSError:
+        return 1
+
+
+async def _wait_for_output(one: _Instance, directories: DirectoryWatch) -> None:
+    """Return once the log may have a line after the cursor. Raises OrcaError or OSError if it cannot be watched."""
+    tail, cursor = one.tail, one.cursor or Cursor()
+    if isinstance(tail, ApiTail):
+        await tail.wait_for_line(cursor)
+    elif isinstance(tail, FileTail):
+        written = directories.next_write(tail.files.directory)
+        # The kernel does not report a write from between the last poll and the start of the watch.
+        if not await trio.to_thread.run_sync(tail.backlog_bytes, cursor):
+            await written.wait()
 
 
 def _redacted(texts: list[str], redact: Redact) -> dict[int, str]:

@@ -1,14 +1,16 @@
 """The log archive with real containers."""
 
+import contextlib
 import json
 import re
 import subprocess
+from pathlib import Path
 
 import pytest
 
 from tests.process.node.monitoring.otlp.collector import collecting
 from tests.support.daemon import Node, running_node
-from tests.support.service_files import worker
+from tests.support.service_files import HELLO_WAT, module, worker
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.long, pytest.mark.docker]
@@ -104,3 +106,36 @@ def test_lines_are_archived_once_or_reported_across_crashes_and_floods_and_are_e
         assert f"dropped {30_000 - len(kept):,} lines of flood" in notice
         sent = until(lambda: [one for one in collector.logs if one["service.name"] == "lost"], "it is exported")
         assert {(one["text"], one["log.iostream"]) for one in sent} == {("key is [redacted]", "stderr")}
+
+
+def watched_directories(node: Node) -> int:
+    """Return the number of the daemon's inotify watches."""
+    count = 0
+    for descriptor in Path(f"/proc/{node.pid}/fdinfo").iterdir():
+        with contextlib.suppress(FileNotFoundError):  # it was closed meanwhile
+            count += descriptor.read_text().count("inotify wd:")
+    return count
+
+
+def test_silent_replicas_are_watched_and_their_next_lines_arrive_without_a_search() -> None:
+    # The pause is long enough for a log that is read through the API to count as silent.
+    pausing = "echo first; sleep 15; echo second; exec sleep 1000"
+    services = (worker("files", pausing), worker("api", pausing, more='log_driver = "local"'), module("wasm"))
+    write_to_stderr = "(drop (call $write (i32.const 2) (i32.const 0) (i32.const 1) (i32.const 8)))"
+    logging_wat = HELLO_WAT.replace('(export "_start")', f'(export "_start") {write_to_stderr}')
+    config = '[telemetry]\notlp = "{}"\nlogs = true\n'
+    with collecting() as collector, running_node(config=config.format(collector.url)) as node:
+
+        def exported(name):
+            return [line["text"] for line in collector.logs if line["service.name"] == name]
+
+        node.file("hello.wat", logging_wat)
+        node.cli("deploy", "-d", node.file("all.toml", "".join(services))).good()
+        until(lambda: watched_directories(node) == 2, "the files of the container and of the module are watched")
+        until(lambda: "second" in exported("files") and "second" in exported("api"), "the second lines are exported")
+        assert exported("files") == exported("api") == ["first", "second"]
+
+        for requests in (1, 2):
+            until(lambda: watched_directories(node) == 2, "the files are watched again")
+            assert node.through_proxy("/wasm").status == 200
+            until(lambda count=requests: exported("wasm").count("module") == count, "the module's line is exported")

@@ -30,6 +30,11 @@ class DockerLogFiles:
     path: Path
     files_max: int
 
+    @property
+    def directory(self) -> Path:
+        """See `LogFiles`."""
+        return self.path.parent
+
     def paths(self) -> list[Path]:
         """See `LogFiles`. During a rotation, one name at a time is missing."""
         found: list[Path] = []

@@ -16,6 +16,7 @@ from consensus.state.preview_records import PreviewRecord
 from consensus.state.preview_specs import confined, own_domain
 from consensus.state.schema_gates import SchemaGate
 from node.app_data.backups.coverage import coverage
+from node.core.wakeup import Wakeup
 from node.services.cron.schedule_policy import scheduled
 from node.services.previews.controller import PATIENCE_S, PreviewController
 from node.services.previews.data import with_data
@@ -291,7 +292,7 @@ async def test_failed_copy_never_starts_and_is_retried_with_its_migration():
 
 async def run_keeper(world, seconds):
     with trio.move_on_after(seconds):
-        await PreviewController(world.proposer, world, world.situation, lambda: True).run()
+        await PreviewController(world.proposer, world, world.situation, lambda: True).run(Wakeup())
 
 
 async def test_copy_that_cannot_get_its_pool_fails_with_the_reason(autojump_clock):
@@ -337,7 +338,7 @@ async def test_clock_that_jumps_ahead_expires_nothing_for_a_day(autojump_clock, 
     host.run(hours * HOUR, YEAR)
     proposer = SimpleNamespace(state=world.state, commit=world.proposer.commit, clock=host.clock)
     with trio.move_on_after(5):
-        await PreviewController(proposer, world, world.situation, lambda: True).run()
+        await PreviewController(proposer, world, world.situation, lambda: True).run(Wakeup())
     assert world.state.project_copies["pr"].is_expired == (hours > 24)
 
 

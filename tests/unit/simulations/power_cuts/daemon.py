@@ -143,7 +143,9 @@ class Daemon:
         return due
 
     async def _control_previews(self):
-        await PreviewController(self.proposer, self._cluster, self.situation, lambda: self.is_leader).run()
+        await PreviewController(self.proposer, self._cluster, self.situation, lambda: self.is_leader).run(
+            self._state_changed
+        )
 
     async def _clean_up(self, leftover):
         await self.propose(ReportCleanup(at_ms=self.clock.wall(), leftover=leftover))

@@ -140,7 +140,7 @@ def series(figures: MetricsCollector, name: str) -> float | None:
 async def test_all_metrics_are_recorded_every_second(world: World, environment: Environment) -> None:
     figures, _ = make(world, environment)
     world.memory["aaa"] = 0.5
-    figures._used = {one.allocation: one for one in await world.measure(world.own())}
+    figures._usage.update(*await world.measure(world.own()))
     tick(world, figures)
     for _ in range(7):
         world.traffic.add(WEB, "*/", 200, 0.001)
@@ -168,7 +168,7 @@ async def test_threshold_breach_and_recovery_are_replica_events(world: World, en
     figures, events = make(world, environment)
     for share, seconds in ((0.95, 70), (0.5, 70)):
         world.memory["aaa"] = share
-        figures._used = {one.allocation: one for one in await world.measure(world.own())}
+        figures._usage.update(*await world.measure(world.own()))
         tick(world, figures, seconds)
     raised, settled = events.told
     assert (raised.kind, raised.figure, raised.severity) == (

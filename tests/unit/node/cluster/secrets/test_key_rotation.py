@@ -11,6 +11,7 @@ from consensus.driver import ReplicaDriver
 from consensus.state.commands import DropDataKey, PutAuthority, ReencryptSecrets
 from node.cluster.secrets import SecretControl
 from node.cluster.secrets.key_rotation import ENTRIES_MAX, ExposedKeyRotator, KeyRotation
+from node.core.wakeup import Wakeup
 from orca.errors import NotAvailableError, ProposalLostError
 from orca.model.ids import RequestId, SecretId
 from orca.model.roles_and_ca_states import Author
@@ -96,7 +97,7 @@ async def test_leader_replaces_a_data_key_known_to_a_removed_node(nursery: trio.
     member.replica.leader = node
     keeper = ExposedKeyRotator(node, replica, rotation, member.clock, others=list)
     assert keeper.is_due()
-    nursery.start_soon(keeper.run)
+    nursery.start_soon(keeper.run, Wakeup())
     with trio.fail_after(20):
         while list(member.state.data_keys) != [2]:
             await trio.testing.wait_all_tasks_blocked()
