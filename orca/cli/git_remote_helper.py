@@ -126,3 +126,7 @@ def main() -> None:
             raise
         code = report_error(known, console)
     sys.exit(code)
+
+
+if __name__ == "__main__":
+    main()

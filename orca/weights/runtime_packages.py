@@ -55,6 +55,12 @@ def own_engine() -> Part:
     return engine_part(_PLATFORMS[host])
 
 
+def has_foreign_engine() -> bool:
+    """Return whether llama.cpp comes from pip, which compiles it for this host, instead of from Orca."""
+    package = importlib.util.find_spec("llama_cpp")
+    return package is not None and not Path(package.origin or "").with_name("engine.json").exists()
+
+
 def _install_packages(packages: Sequence[str]) -> None:
     # A running node has loaded the installed packages, so pip must not replace any.
     installed = metadata.distributions(path=[sysconfig.get_path("purelib")])

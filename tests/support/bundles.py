@@ -8,7 +8,8 @@ import sys
 
 from orca.bundle import interpreter
 from orca.bundle.lock import fingerprint, read_lock
-from orca.bundle.parts import engine_part, obtain
+from orca.bundle.own_code import pack_release
+from orca.bundle.parts import engine_part, obtain, required_parts
 from orca.bundle.wheels import run_pip, target_options
 from orca.weights.runtime_packages import own_engine
 from tests.support.paths import CACHE, ROOT
@@ -38,6 +39,15 @@ def build_executable(path, platforms=(PLATFORM,), source=ROOT):
 def engine_archive():
     with one_builder():
         return obtain(own_engine(), lambda _: None)
+
+
+def unpack_release(platform, directory):
+    """Unpack the working tree's release without its engine, and return its Python, which may need an emulator."""
+    directory.mkdir(parents=True)
+    with one_builder():
+        for part in required_parts(pack_release(), platform):
+            subprocess.run(["tar", "-xzof", obtain(part, lambda _: None), "-C", directory], check=True)
+    return directory / "bin/python"
 
 
 def input_mirror():

@@ -196,6 +196,7 @@ def _test_model(console: "Console", memory_bytes_max: int, file: Path) -> None:
     from orca.child_processes import last_line
     from orca.errors import NotAvailableError
     from orca.model.doctor import ModelReport
+    from orca.weights.runtime_packages import has_foreign_engine
 
     if importlib.util.find_spec("llama_cpp") is None:
         return
@@ -209,11 +210,11 @@ def _test_model(console: "Console", memory_bytes_max: int, file: Path) -> None:
 
     report = msgspec.json.decode(last_line(done.stdout), type=ModelReport)
     if report.is_fault:
-        raise NotAvailableError(
-            f"{file} failed its test: {report.problem}",
-            hint="the file was kept; if it is damaged, delete it and get it again; otherwise reinstall llama.cpp: run "
-            f"`{shlex.quote(sys.executable)} -m pip uninstall llama-cpp-python`, and repeat this command",
-        )
+        hint = "the file was kept; if it is damaged, delete it and get it again"
+        if has_foreign_engine():
+            uninstall = shlex.join((sys.executable, "-m", "pip", "uninstall", "llama-cpp-python"))
+            hint += f"; otherwise run `{uninstall}`, and repeat this command to get Orca's own build of llama.cpp"
+        raise NotAvailableError(f"{file} failed its test: {report.problem}", hint=hint)
     if report.problem:
         console.warning(f"the model is installed, but was not tested: {report.problem}")
 

@@ -4,7 +4,6 @@ from typing import Final, NamedTuple
 
 from orca.btrfs_advice import kernel_advice, programs_advice
 from orca.buildx_install import DEBIAN_12_COMMAND
-from orca.bundle.lock import NODE_PLATFORMS
 from orca.errors import InvalidRequestError
 
 _DOCKER_PACKAGES: Final = {
@@ -82,7 +81,7 @@ def parse_survey(text: str) -> Survey:
 
 def check_platform(host: str, survey: Survey) -> None:
     """Raise InvalidRequestError unless a node can run on the host."""
-    if survey.platform not in NODE_PLATFORMS:
+    if not survey.platform.startswith("linux-"):
         raise InvalidRequestError(
             f"{host}: {survey.platform_problem or 'a node runs only on Linux'}",
             hint="nothing was changed there; use a host with a 64-bit Debian or Ubuntu",

@@ -77,6 +77,7 @@ def keep_incoming(name: str, expected: str) -> None:
     if digest(str(path)) != expected:
         path.unlink()
         raise StepError(f"the copy of {name} has a wrong checksum", "repeat the command")
+    os.utime(path, (0, 0))  # a node uses its newest model, and this one is not tested yet
     path.replace(path.with_name(name))
 
 
