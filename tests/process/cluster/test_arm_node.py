@@ -13,6 +13,8 @@ from tests.support.service_files import HELLO_WAT, module
 from tests.support.waiting import until
 
 ARM_LIBC = Path("/usr/aarch64-linux-gnu")
+EMULATOR = f"qemu-aarch64 -cpu neoverse-n1 -R 512G -L {ARM_LIBC}"
+"""The address space has 39 bits, as on a Raspberry Pi. In a larger one, QEMU 7.2 has no memory for wasmtime's pool."""
 EMULATED_S = 200
 pytestmark = [
     pytest.mark.skipif(PLATFORM != "linux-64", reason="needs an x86-64 machine"),
@@ -37,7 +39,7 @@ def emulate(python):
     program = python.resolve()
     program = program.rename(program.with_name("python-arm64"))
     python.unlink(missing_ok=True)
-    python.write_text(f'#!/bin/sh\nexec qemu-aarch64 -cpu neoverse-n1 -L {ARM_LIBC} -0 "$0" "{program}" "$@"\n')
+    python.write_text(f'#!/bin/sh\nexec {EMULATOR} -0 "$0" "{program}" "$@"\n')
     python.chmod(0o755)
     return python
 
