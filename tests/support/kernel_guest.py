@@ -40,7 +40,7 @@ set -e
 /busybox --install -s /bin
 mount -t devtmpfs dev /dev
 mount -t proc proc /proc
-modprobe -a {modules}
+modprobe -a {modules} || true  # some kernels have some of them built in
 
 for layer in {layers}; do
   mkdir "$layer"

@@ -107,11 +107,12 @@ def test_upgrade_repairs_a_stopped_and_a_running_node_whose_python_is_gone(clust
     owner = wait_for_protection(site)
     stopped, _ = cluster.others(owner)
     members = {member["id"] for member in owner.ask("/v1/nodes")["members"]}
-    for host in (stopped, owner):
-        host.set_python(is_installed=False)
-    restart_without_success(stopped)
 
     with visited([site]):
+        for host in (stopped, owner):
+            host.set_python(is_installed=False)
+        restart_without_success(stopped)
+
         assert "--yes" in cluster.operator.orca("upgrade").err
         assert not list(stopped.path("/opt/orca-releases").glob("parts/*")), "nothing is copied unasked"
         upgraded = cluster.operator.json("upgrade", "--yes")["upgraded"]
