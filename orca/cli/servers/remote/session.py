@@ -6,6 +6,7 @@ that loss for hours, so a client does not wait for an idle predecessor: it ends 
 
 import dataclasses
 import fcntl
+import functools
 import json
 import os
 import signal
@@ -36,7 +37,7 @@ def serve() -> None:
 
 def take_over() -> None:
     """Become the only session that may change this host, until this process exits."""
-    owner = os.open(RUN_DIR / "owner.lock", os.O_RDWR | os.O_CREAT, 0o600)
+    owner = _open_owner_lock()
     try:
         fcntl.flock(owner, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:
@@ -44,3 +45,9 @@ def take_over() -> None:
             os.kill(int(os.pread(owner, 16, 0)), signal.SIGUSR1)
         fcntl.flock(owner, fcntl.LOCK_EX)
     os.pwrite(owner, b"%16d" % os.getpid(), 0)
+
+
+@functools.cache
+def _open_owner_lock() -> int:
+    # A lock belongs to one open file. With a second one, a session that takes over again would end itself.
+    return os.open(RUN_DIR / "owner.lock", os.O_RDWR | os.O_CREAT, 0o600)
