@@ -9,7 +9,7 @@ from typing import Final, TypeVar
 import msgspec
 
 from node.core.traffic_report import LATENCY_BOUNDS_S
-from node.proxy.path_pattern import path_pattern
+from node.proxy.path_pattern import path_pattern, representative_path
 from orca.model.ids import ServiceId
 
 _Key = TypeVar("_Key")
@@ -140,7 +140,7 @@ class RequestMetrics:
         """Note the path of a response below 500, after `add`. One that has never worked takes no memory."""
         traffic = self._services[service]
         accepted = traffic.accepted_paths
-        key = _path_key(method[:_METHOD_BYTES_MAX], target[:_TARGET_CHARACTERS_MAX])
+        key = _path_key(method[:_METHOD_BYTES_MAX], representative_path(target[:_TARGET_CHARACTERS_MAX]))
         if status < 400:
             accepted[key] = accepted.get(key, 0) + 1
         elif key in accepted:

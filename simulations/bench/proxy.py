@@ -7,8 +7,9 @@ sensitive to background load than the request rate is.
 "With rules" is a service with address lists, a rate limit, security headers and one rewritten header; only Orca applies
 them. The two-worker variant counts the CPU and memory of the node and both workers. All replicas are local.
 
-Goals: at 64 connections, at most twice nginx's CPU time and p99 latency and half of Caddy's CPU time; 1 MB bodies
-cheaper than nginx; 1.2 times Caddy's TLS rate; p99 event loop delay within 20 ms; 60 MB for 1,000 connections.
+Goals: at 64 connections, at most 1.7 times nginx's CPU time, twice its p99 latency and half of Caddy's CPU time; 1 MB
+bodies cheaper than nginx; 1.2 times Caddy's TLS rate, and 1.5 times its CPU time for a new TLS connection; p99 event
+loop delay within 20 ms; 60 MB for 1,000 connections.
 
 `ORCA_BENCH_LOAD=TLS` selects loads by name and `ORCA_BENCH_ONLY=nginx` selects a baseline. Missing baselines are
 skipped; install them with `apt-get install nginx wrk haproxy caddy` and `pip install aiohttp`.
@@ -93,10 +94,11 @@ LOADS: Final = (
 
 MAIN: Final = LOADS[1]
 GOALS: Final = {
-    (MAIN.name, "nginx"): 2.0,
+    (MAIN.name, "nginx"): 1.7,
     (MAIN.name, "caddy"): 0.5,
     ("1 MB bodies", "nginx"): 1.0,
     ("64 TLS keep-alive", "caddy"): 0.83,
+    ("16 TLS, close", "caddy"): 1.5,
 }
 """Goals as a ratio to the baseline's CPU time."""
 

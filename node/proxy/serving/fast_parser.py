@@ -150,11 +150,11 @@ class PlainReader:
     def read_response(self, head: bytes, method: bytes) -> PlainResponse | None:
         """Parse the response `head`, without its empty line, to a `method` request; None if it is not plain."""
         lines = head.split(b"\r\n")
-        match = _STATUS_LINE.fullmatch(lines[0])
-        if match is None or len(lines) > 2 * self._lines_max:
+        status_line = _USUAL_STATUS_LINES.get(lines[0]) or _parse_status_line(lines[0])
+        if status_line is None or len(lines) > 2 * self._lines_max:
             return None
-        status = int(match[1])
-        found = self._of_responses.classify(lines, [lines[0] if match[2] is not None else lines[0] + b" "])
+        status, first_line = status_line
+        found = self._of_responses.classify(lines, [first_line])
         if found is None or (found.length is not None and (found.is_chunked or status == 204)):
             return None
         framing, count, length = Framing.NONE, 0, found.length
@@ -230,6 +230,20 @@ class _LineCache:
             elif not found.take(meaning):
                 return None
         return found
+
+
+def _parse_status_line(line: bytes) -> tuple[int, bytes] | None:
+    """Return the status and the line to forward, or None if the line is not plain."""
+    match = _STATUS_LINE.fullmatch(line)
+    if match is None:
+        return None
+    return int(match[1]), line if match[2] is not None else line + b" "
+
+
+_USUAL_STATUS_LINES: Final = {
+    line: _parse_status_line(line) for line in (b"HTTP/1.1 200 OK", b"HTTP/1.1 304 Not Modified")
+}
+"""Most responses begin with one of these, and looking it up is faster than parsing it."""
 
 
 def _classify_request_line(line: bytes) -> _Known | None:

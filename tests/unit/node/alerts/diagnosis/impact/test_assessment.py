@@ -3,6 +3,8 @@
 from types import SimpleNamespace
 
 import pytest
+from hypothesis import given
+from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from node.alerts.diagnosis.impact.assessment import by_impact, with_impact
@@ -11,7 +13,7 @@ from node.alerts.notifications.templates import describe
 from node.alerts.notifications.update_policy import ChannelKnowledge
 from node.core.open_alerts import with_alerts
 from node.monitoring.timeseries.request_rates import STEP_S, TrafficMetrics
-from node.proxy.path_pattern import path_pattern
+from node.proxy.path_pattern import path_pattern, representative_path
 from node.proxy.request_metrics import FAILING_PATHS_MAX, RequestMetrics
 from orca.commands.ps import degraded_of
 from orca.model.alert import AlertImpact, AlertRule, AlertState, AlertView
@@ -141,6 +143,15 @@ def test_alerts_and_degraded_services_are_ordered_by_harm():
 )
 def test_path_keeps_only_plain_words(target, path):
     assert path_pattern(target) == path
+
+
+@given(st.text("/?.-aB019", max_size=40))
+def test_representative_path_has_the_pattern_of_its_target(target):
+    assert path_pattern(representative_path(target)) == path_pattern(target)
+
+
+def test_targets_of_one_endpoint_share_a_representative_path():
+    assert representative_path("/v2/orders/17?page=1") == representative_path("/v2/orders/90210?sort=price")
 
 
 def test_many_paths_neither_grow_the_table_nor_displace_a_frequent_one():
