@@ -1,10 +1,13 @@
 """The executable, as a user downloads it: on a host with nothing but glibc, and with the faults of a first run."""
 
+import http.server
 import os
 import re
 import shlex
 import shutil
+import ssl
 import subprocess
+import threading
 import time
 from pathlib import Path
 
@@ -29,6 +32,17 @@ import botocore.session, ssl
 botocore.session.Session().get_service_model("route53")
 zoneinfo.ZoneInfo("Europe/Oslo")
 print(ssl.create_default_context().cert_store_stats()["x509_ca"])
+"""
+FETCH_WITH = {
+    "ssl": "import sys, urllib.request; urllib.request.urlopen(sys.argv[1])",
+    "urllib3": "import os, requests, sys; requests.get(sys.argv[1], verify=os.environ['SSL_CERT_FILE'])",
+}
+HOMEMADE_CERTIFICATES = """
+    key='-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes'
+    openssl req -x509 $key -subj /CN=office -keyout ca.key -out ca.pem
+    openssl req -x509 $key -subj /CN=office -keyout stranger.key -out stranger.pem
+    openssl req $key -subj /CN=localhost -addext subjectAltName=DNS:localhost -keyout server.key |
+        openssl x509 -req -CA ca.pem -CAkey ca.key -copy_extensions copy -out server.pem
 """
 
 
@@ -104,6 +118,32 @@ def test_openssl_trusts_the_host_and_reads_nothing_from_its_builders_home(releas
 
     own = run(release / "bin/python", "-Ic", program, SSL_CERT_FILE=ROOT / "README.md").stdout.splitlines()
     assert own[:2] == [str(ROOT / "README.md"), "None"]
+
+
+@pytest.fixture
+def homemade_https(tmp_path):
+    """The port of a server whose authority was made with OpenSSL's defaults."""
+    subprocess.run(["sh", "-ec", HOMEMADE_CERTIFICATES], cwd=tmp_path, check=True, capture_output=True)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(tmp_path / "server.pem", tmp_path / "server.key")
+    with http.server.HTTPServer(("127.0.0.1", 0), http.server.SimpleHTTPRequestHandler) as server:
+        server.socket = context.wrap_socket(server.socket, server_side=True)
+        threading.Thread(target=server.serve_forever).start()
+        yield server.server_port
+        server.shutdown()
+
+
+@pytest.mark.parametrize("library", FETCH_WITH)
+def test_private_authority_is_judged_as_curl_judges_it(release, homemade_https, tmp_path, library):
+    cases = [("localhost", "ca.pem", True), ("localhost", "stranger.pem", False), ("127.0.0.1", "ca.pem", False)]
+    for host, authority, is_accepted in cases:
+        url = f"https://{host}:{homemade_https}/"
+
+        by_curl = run("curl", "--cacert", tmp_path / authority, url)
+        by_orca = run(release / "bin/python", "-Ic", FETCH_WITH[library], url, SSL_CERT_FILE=tmp_path / authority)
+
+        assert (by_curl.returncode == 0) == is_accepted, by_curl.stderr
+        assert (by_orca.returncode == 0) == is_accepted, by_orca.stderr
 
 
 @needs_root
