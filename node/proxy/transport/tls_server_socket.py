@@ -203,7 +203,9 @@ def suppress_sni_tracebacks() -> Iterator[None]:
     before = sys.unraisablehook
 
     def hook(unraisable: "sys.UnraisableHookArgs") -> None:
-        if not (isinstance(unraisable.exc_value, UnicodeDecodeError) and isinstance(unraisable.object, bytes)):
+        # Python 3.14 names the callback in the message. Earlier versions pass the name as the object.
+        is_about_name = "ssl servername callback" in (unraisable.err_msg or "") or isinstance(unraisable.object, bytes)
+        if not (is_about_name and isinstance(unraisable.exc_value, UnicodeDecodeError)):
             before(unraisable)
 
     sys.unraisablehook = hook

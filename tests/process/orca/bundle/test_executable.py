@@ -37,6 +37,21 @@ FETCH_WITH = {
     "ssl": "import sys, urllib.request; urllib.request.urlopen(sys.argv[1])",
     "urllib3": "import os, requests, sys; requests.get(sys.argv[1], verify=os.environ['SSL_CERT_FILE'])",
 }
+GREET_WITH_BINARY_NAME = r"""
+import contextlib, ssl
+from node.proxy.transport.tls_server_socket import make_context, suppress_sni_tracebacks
+sent, received = ssl.MemoryBIO(), ssl.MemoryBIO()
+with contextlib.suppress(ssl.SSLWantReadError):
+    ssl.create_default_context().wrap_bio(ssl.MemoryBIO(), sent, server_hostname="a.example").do_handshake()
+received.write(sent.read().replace(b"a.example", b"\xff.example"))
+server = make_context()
+server.sni_callback = print
+with suppress_sni_tracebacks():
+    try:
+        server.wrap_bio(received, sent, server_side=True).do_handshake()
+    except ssl.SSLError as error:
+        print(error.reason)
+"""
 HOMEMADE_CERTIFICATES = """
     key='-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes'
     openssl req -x509 $key -subj /CN=office -keyout ca.key -out ca.pem
@@ -118,6 +133,12 @@ def test_openssl_trusts_the_host_and_reads_nothing_from_its_builders_home(releas
 
     own = run(release / "bin/python", "-Ic", program, SSL_CERT_FILE=ROOT / "README.md").stdout.splitlines()
     assert own[:2] == [str(ROOT / "README.md"), "None"]
+
+
+def test_client_cannot_flood_the_log_with_a_binary_server_name(release):
+    done = run(release / "bin/python", "-Ic", GREET_WITH_BINARY_NAME)
+
+    assert (done.stdout, done.stderr) == ("CALLBACK_FAILED\n", "")
 
 
 @pytest.fixture
