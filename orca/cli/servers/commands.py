@@ -102,14 +102,8 @@ def init_cluster(
         is_drill = _is_drill(ordered[0], states[first], restore)
         if existing and is_drill:
             _check_drill_context(name, existing, states[first])
-        if existing and not (
-            existing.node.startswith("ssh://") and (restore or existing.cluster == (states[first].cluster or None))
-        ):
-            raise ConflictError(
-                f"the context {name} already exists, for {existing.node}",
-                hint="extend that cluster with `orca nodes add`, choose another name with --context NAME, or run "
-                f"`orca context rm {name}`",
-            )
+        if existing:
+            _check_existing_context(name, existing, states[first], is_restore=restore is not None)
         wanted = _changes_by_host(hosts, changes, options)
         setup = ClusterSetup(console, ordered, hosts, states, wanted, release, restore)
         if plan := setup.plan():
@@ -130,6 +124,17 @@ def init_cluster(
         console.note(f"the current context is unchanged; next, run `orca --context {name} status`")
     else:
         _note_context(console, name, is_restored=restore is not None)
+
+
+def _check_existing_context(name: str, existing: SavedContext, first: NodeState, *, is_restore: bool) -> None:
+    """Raise ConflictError unless the context is that of this cluster, or of the one that is being restored."""
+    if existing.node.startswith("ssh://") and (is_restore or existing.cluster == (first.cluster or None)):
+        return
+    raise ConflictError(
+        f"the context {name} already exists, for {existing.node}",
+        hint="extend that cluster with `orca nodes add`, choose another name with --context NAME, or run "
+        f"`orca context rm {name}`",
+    )
 
 
 def _suggest_witness(console: Console, member: Connection) -> None:

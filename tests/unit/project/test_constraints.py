@@ -140,7 +140,8 @@ def test_every_dependency_of_a_node_is_imported(all_modules) -> None:
     owners = packages_distributions()
     names = {name for module in all_modules if not module.is_test for name in imported(module)}
     used = {canonicalize_name(owner) for name in names for owner in owners.get(name, [name])}
-    declared = {canonicalize_name(Requirement(text).name) for text in RUN}
+    needed = [one for one in map(Requirement, RUN) if one.marker is None or one.marker.evaluate()]
+    declared = {canonicalize_name(one.name) for one in needed}
     by_others = {"tzdata"}  # zoneinfo looks for it by itself
     by_others.add("pip")  # run as a program
     by_others |= {library.distribution for library in LIBRARIES.values()}  # served to browsers
