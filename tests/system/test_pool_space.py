@@ -176,6 +176,8 @@ async def test_preview_with_a_budget_beyond_the_disk_leaves_room_for_production(
         await host.budgets.enforce()
     assert (host.preview / "big").stat().st_size > 8 * GIB
     assert not host.pool.space.is_low
+    for number in range(8000):  # btrfs keeps such small files in its metadata
+        (host.shop / f"session-{number}").write_bytes(b"x" * 2000)
 
 
 @needs_quotas
