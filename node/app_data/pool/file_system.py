@@ -36,8 +36,6 @@ HUNG_S: Final = 15.0
 SHRINK_RETRY_S: Final = 60.0
 _FILE: Final = "pool.img"
 _SECTOR_BYTES: Final = 512
-_FIRST_METADATA_BYTES: Final = 8 * 2**20
-"""The space that mkfs assigns to metadata."""
 _FLUSH_OPTION: Final = "flushoncommit"
 """Without it, a snapshot can have a rename or a new file size but lack the data that was written before that."""
 _NO_CHECKSUMS_OPTION: Final = "nodatasum"
@@ -283,14 +281,14 @@ class Pool:
             return []
 
     async def _enlarge_first_metadata(self) -> None:
-        """Give a new pool's metadata a chunk of the usual size, which is up to 256 MiB.
+        """Give a new pool's metadata a chunk of the usual size, which is up to 256 MiB, instead of the first 8 MiB.
 
         Large reservations can make btrfs assign all space to data while much of it is free. With only the first
         chunk, no project could then create a file.
         """
-        assigned_bytes = int(await on_disk((self._sysfs / "allocation/metadata/total_bytes").read_text))
-        if self._is_own and assigned_bytes <= _FIRST_METADATA_BYTES:
-            with suppress(ConflictError):  # a full pool must still be usable
+        # A balance rewrites the trees of subvolumes, which would then count as changed.
+        if self._is_own and not await on_disk(os.listdir, self.root):
+            with suppress(ConflictError):  # the pool also works without it
                 await btrfs.run("btrfs", "balance", "start", "-m", self.root)
 
     async def _keep_options(self) -> None:
