@@ -1,6 +1,7 @@
 """`python -m orca.bundle.cleanup`: delete what the store of the running release no longer needs."""
 
 import os
+import re
 import shutil
 import sys
 import time
@@ -18,6 +19,11 @@ from orca.bundle.parts import engine_part, required_parts
 _IN_PROGRESS_S: Final = 3600
 """A younger draft or part may belong to an installation that is still running."""
 
+# $ORCA_RELEASES may name a directory that also has the user's files, so only names that Orca makes are deleted.
+_RELEASE: Final = re.compile(r"\d+\.\d+\.\d+[\w.]*-[0-9a-f]{12}")
+_PART: Final = re.compile(r"(interpreter|extensions|libraries|engine|orca)-(.+-)?[0-9a-f]{12}\.tar\.gz")
+_DRAFT: Final = re.compile(rf"\.draft-([A-Za-z0-9]{{6}}|\d+-{_RELEASE.pattern})")
+
 
 def remove_unused(own: Path, references: Iterable[str], now: float) -> None:
     """Delete the other releases in the store of the release `own`, and the parts that no release needs.
@@ -25,7 +31,7 @@ def remove_unused(own: Path, references: Iterable[str], now: float) -> None:
     The latest other release stays, to go back to. So does each one whose directory appears in one of `references`.
     """
     store = own.parent
-    markers = sorted(store.glob("*/complete"), key=lambda marker: marker.stat().st_mtime)
+    markers = sorted(_files_of_releases(store, "complete"), key=lambda marker: marker.stat().st_mtime)
     others = [marker.parent for marker in markers if marker.parent != own]
     mentioned = "\n".join(references)
     for release in others[:-1]:
@@ -34,16 +40,22 @@ def remove_unused(own: Path, references: Iterable[str], now: float) -> None:
             shutil.rmtree(release.rename(store / f".draft-{os.getpid()}-{release.name}"), ignore_errors=True)
 
     needed = set()
-    for part_list in store.glob("*/parts.txt"):
+    for part_list in _files_of_releases(store, "parts.txt"):
         needed.update(part_list.read_text().split())
     needed.update(_pinned_parts())
     for path in (*store.glob(".draft-*"), *store.glob("parts/*")):
+        if not (_PART.fullmatch(path.name) or _DRAFT.fullmatch(path.name)):
+            continue
         if path.name in needed or now - path.stat().st_mtime < _IN_PROGRESS_S:
             continue
         if path.is_dir():
             shutil.rmtree(path, ignore_errors=True)
         else:
             path.unlink(missing_ok=True)
+
+
+def _files_of_releases(store: Path, name: str) -> list[Path]:
+    return [path for path in store.glob(f"*/{name}") if _RELEASE.fullmatch(path.parent.name)]
 
 
 def _pinned_parts() -> Iterator[str]:

@@ -264,23 +264,42 @@ def test_host_with_musl_is_named(executable, tmp_path):
     assert "this host has musl" in only_error(done)
 
 
+def touch_days_ago(path, days):
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.touch()
+    os.utime(path, (time.time() - days * 86400,) * 2)
+
+
+def test_cleanup_spares_the_users_files_in_a_shared_directory(release):
+    store = release.parent
+    names = ("downloads/complete", "videos/complete", "parts/gears.tar.gz", ".draft-of-my-book")
+    users_files = [store / name for name in names]
+    leftovers = [store / "parts/.draft-aB3xYz", store / "parts/libraries-0123456789ab.tar.gz"]
+    for age_days, path in enumerate((*users_files, *leftovers), start=1):
+        touch_days_ago(path, age_days)
+
+    assert run(release / "bin/python", "-Im", "orca.bundle.cleanup").returncode == 0
+
+    assert [path for path in (*users_files, *leftovers) if path.exists()] == users_files
+
+
 def test_old_release_is_deleted_once_nothing_runs_it(release):
     store = release.parent
-    for age_days, name in enumerate(("0.5.2-previous", "0.5.1-gate", "0.5.0-unused"), start=1):
+    previous, of_gate, unused = (f"0.5.{number}-0123456789ab" for number in (2, 1, 0))
+    for age_days, name in enumerate((previous, of_gate, unused), start=1):
         (store / name / "bin").mkdir(parents=True)
-        (store / name / "parts.txt").write_text(f"{name}.tar.gz\n")
-        for path in (store / name / "complete", store / "parts" / f"{name}.tar.gz"):
-            path.touch()
-            os.utime(path, (time.time() - age_days * 86400,) * 2)
-    (store / "0.5.1-gate/bin/python").symlink_to(shutil.which("cat"))
+        (store / name / "parts.txt").write_text(f"orca-{name}.tar.gz\n")
+        touch_days_ago(store / name / "complete", age_days)
+        touch_days_ago(store / "parts" / f"orca-{name}.tar.gz", age_days)
+    (store / of_gate / "bin/python").symlink_to(shutil.which("cat"))
 
     def clean_up():
         assert run(release / "bin/python", "-Im", "orca.bundle.cleanup").returncode == 0
         releases = {path.name for path in store.glob("0.5.*")}
-        assert {path.name for path in store.glob("parts/0.5.*")} == {f"{name}.tar.gz" for name in releases}
+        assert {path.name for path in store.glob("parts/orca-0.5.*")} == {f"orca-{name}.tar.gz" for name in releases}
         return releases
 
-    with subprocess.Popen([store / "0.5.1-gate/bin/python"], stdin=subprocess.PIPE):
-        assert clean_up() == {"0.5.2-previous", "0.5.1-gate"}
-    assert clean_up() == {"0.5.2-previous"}
+    with subprocess.Popen([store / of_gate / "bin/python"], stdin=subprocess.PIPE):
+        assert clean_up() == {previous, of_gate}
+    assert clean_up() == {previous}
     assert (release / "complete").exists()
