@@ -67,3 +67,6 @@ class SchemaGate:
     SICK_NODES: Final = 6  # every node responds to link checks, and a group records that its project has stalled
     WITNESSES: Final = 6  # a node may be a witness, and a spec may insist on a second copy beside one
     UPDATES: Final = 6  # every ingress makes the clients of a project wait during its update
+
+    PROJECT_VARIABLES: Final = 7  # a revision pins the variables that its project had stored
+    WEBHOOK_SOURCES: Final = 7  # a webhook records the outcome of its last deploy, and may poll or name a directory

@@ -8,7 +8,7 @@ from orca import compat
 from orca.model.ids import RequestId
 from orca.model.units import WallMs
 
-SCHEMA: Final = 6
+SCHEMA: Final = 7
 """The latest schema that this release supports; see `consensus.state.schema`."""
 
 
