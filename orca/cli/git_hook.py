@@ -11,30 +11,19 @@ import sys
 from collections.abc import Iterable, Mapping
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import msgspec
 
 from orca.cli.interrupt import run_until_interrupt
 from orca.cli.output.console import Console
 from orca.cli.parser_and_dispatch import Session, first_error, report_error
-from orca.cli.services.deploy_input import load_for_cluster
-from orca.cli.services.lifecycle import run_change
-from orca.cli.services.service_files import FileOptions
-from orca.commands.build_context import local_paths
-from orca.commands.compose_adoption import with_compose_warnings
-from orca.commands.deploy import DeployInput, DeployOptions, deploy_services
-from orca.commands.progress import BuildStarted, Progress, Report
+from orca.cli.services.deploy_commit import deploy_tree
+from orca.commands.deploy import DeployOptions
 from orca.errors import InvalidRequestError, OrcaError, PayloadTooLargeError
 from orca.model.deploy_ticket import TICKET_VARIABLE
-from orca.model.ids import ProjectName, display_name
-from orca.model.spec import MountKind
+from orca.model.ids import ProjectName
 from orca.model.updates.progress import REHEARSAL_MARK, RehearsalRequest
-from orca.specs.file_loader import check_inside
-
-if TYPE_CHECKING:
-    from orca.client import NodeClient
-    from orca.commands.change_outcome import ChangeOutcome
 
 BRANCHES: Final = ("main", "master")
 FILES_MAX: Final = 200_000
@@ -131,49 +120,6 @@ def unpack(commit: str, folder: Path) -> Path:
     _git("read-tree", commit, environ=environ)
     _git(f"--work-tree={tree}", "checkout-index", "--all", "--force", environ=environ)
     return tree
-
-
-def check_services(given: DeployInput, project: ProjectName, tree: Path) -> None:
-    """Raise InvalidRequestError for services that a push to `project` may not deploy.
-
-    These belong to another project, read files on the node, or need files from `tree` after the push has finished.
-    """
-    for spec in given.specs:
-        if spec.project != project:
-            raise InvalidRequestError(
-                f"{display_name(spec.id)} belongs to project {spec.project}, but this remote deploys {project}",
-                hint=f"remove the project from the file, or push to {spec.project}",
-            )
-    for build in given.builds:
-        for path in local_paths(build):
-            check_inside(path, tree)
-    for spec in given.specs:
-        for mount in spec.mounts:
-            if mount.kind is MountKind.BIND and Path(mount.source).is_relative_to(tree):
-                raise InvalidRequestError(
-                    f"{display_name(spec.id)} mounts {Path(mount.source).relative_to(tree)} from the repository, "
-                    "which is deleted after the push",
-                    hint="use a named volume for data, or mount it with `:ro` to ship up to 16 MiB with the revision",
-                )
-
-
-async def deploy_tree(session: Session, project: ProjectName, tree: Path, options: DeployOptions) -> int:
-    """Deploy `tree`, the working directory, and return the exit code."""
-
-    async def change(client: "NodeClient", report: Report) -> "ChangeOutcome":
-        def tell(news: Progress) -> None:
-            if isinstance(news, BuildStarted) and Path(news.context).is_absolute():
-                news = msgspec.structs.replace(news, context=os.path.relpath(news.context, tree))
-            report(news)
-
-        loaded = await load_for_cluster(
-            client, (".",), FileOptions(project=project, is_foreign=True, prune=options.prune)
-        )
-        given = await with_compose_warnings(client, loaded.projects, loaded.given)
-        check_services(given, project, tree)
-        return await deploy_services(client, given, tell, options)
-
-    return await run_change(session, change, is_deploy=True)
 
 
 def deploy_push(session: Session, updates: Iterable[str]) -> int:
