@@ -96,7 +96,7 @@ class RevisionRecord(Record, frozen=True, kw_only=True):
 
     `cause` is text for users. Code asks `is_deploy` or `is_rollback`, which read `kind` (schema 5).
     `rotated_secrets` (schema 5) are the versions that it ran with until a rotation replaced them in `secrets`. Only a
-    restore brings them back, because earlier data may need them.
+    restore brings them back, because earlier data may need them. For `variables` (schema 7), see `handlers.variables`.
     """
 
     revision: SpecRevision
@@ -110,6 +110,7 @@ class RevisionRecord(Record, frozen=True, kw_only=True):
     release: ReleaseStamp | None = None
     rotated_secrets: dict[str, SecretPin] = {}
     kind: RevisionKind | None = None
+    variables: SecretPin | None = None
 
     @property
     def is_deploy(self) -> bool:
@@ -124,7 +125,8 @@ class RevisionRecord(Record, frozen=True, kw_only=True):
     @property
     def pins(self) -> tuple[SecretPin, ...]:
         """All versions of secrets that must be kept for it."""
-        return (*self.secrets.values(), *self.rotated_secrets.values())
+        variables = () if self.variables is None else (self.variables,)
+        return (*self.secrets.values(), *self.rotated_secrets.values(), *variables)
 
 
 def _kind_before_schema_5(cause: str) -> RevisionKind:

@@ -69,4 +69,5 @@ class SchemaGate:
     UPDATES: Final = 6  # every ingress makes the clients of a project wait during its update
 
     PROJECT_VARIABLES: Final = 7  # a revision pins the variables that its project had stored
+    DIRECTORY_SEEDS: Final = 7  # every node can fill a new directory, and a volume records what it started with
     WEBHOOK_SOURCES: Final = 7  # a webhook records the outcome of its last deploy, and may poll or name a directory

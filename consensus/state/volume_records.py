@@ -35,6 +35,7 @@ class VolumeRecord(Record, frozen=True, kw_only=True):
 
     `path` (the host path of a bind mount), `locations` and `engine_name` (the exact name of a Docker volume that was
     adopted or named by the user) exist since schema 2, and so does `backup_at_ms`, when its last complete backup began.
+    `seed` (schema 7) is the digest of the client's files with which the directory of a bind mount started.
     """
 
     id: str
@@ -43,6 +44,7 @@ class VolumeRecord(Record, frozen=True, kw_only=True):
     locations: tuple[VolumeLocation, ...] = ()
     engine_name: str = ""
     backup_at_ms: WallMs | None = None
+    seed: str = ""
 
     def location(self, node: NodeId) -> VolumeLocation | None:
         """Return the location on `node`, if there is one."""

@@ -28,6 +28,8 @@ from orca.model.registry_credentials import RegistryCredentials
 from orca.model.rollout_settings import DeploySpec, JobSpec
 from orca.model.route_rules import AskSpec, RateSpec, RedirectSpec, RouteRules
 from orca.model.scaling import ScaleSpec
+from orca.model.sources.directories import Seed
+from orca.model.sources.variables import Definition, ProjectVariables
 from orca.model.spec import (
     ContainerImage,
     DependencySpec,
@@ -228,7 +230,9 @@ LIMITS: Final = (
         "Sets those of its projects. Its services can also read **every cluster-wide secret**, but none of "
         "[Orca's own](secrets.md#orcas-own-secrets)",
         fields={
-            DeployRequest: "secrets credentials",
+            DeployRequest: "secrets credentials variables",
+            ProjectVariables: "environment files variable_files is_complete",
+            Definition: "name template",
             ServiceSpec: "env",
             FileSpec: "secret",
             TlsSpec: "certificate key",
@@ -338,6 +342,8 @@ LIMITS: Final = (
         "`use_api_socket`, and `gpus` that are shared instead of reserved",
         fields={
             ServiceSpec: "mounts",
+            DeployRequest: "seeds",
+            Seed: "digest archive",
             MountOptions: "driver driver_options propagation",
             ContainerOptions: "devices device_cgroup_rules use_api_socket gpus",
             DeviceRequest: "driver count device_ids capabilities options",

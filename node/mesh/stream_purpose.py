@@ -42,6 +42,7 @@ class Purpose(enum.Enum):
     FIREWALL = "firewall"
     GATE = "gate"
     LINK_CHECK = "link_check"
+    SEED = "seed"
 
     @property
     def priority(self) -> Priority:

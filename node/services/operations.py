@@ -47,6 +47,7 @@ from node.cluster.replication.blob_replication import BlobReplication
 from node.cluster.replication.blob_sharing import BlobSharing
 from node.cluster.replication.wait_for_schema import wait_for_schema
 from node.cluster.secrets import SecretControl
+from node.cluster.secrets.project_variables import VariableStore
 from node.cluster.secrets.spec_encryption import SpecEncryption
 from node.core.credential_masking import check_unmasked
 from node.core.egress import Egress
@@ -154,6 +155,7 @@ class ServiceOperations:
         blob_sharing: BlobSharing,
         blob_replication: BlobReplication,
         secrets: SecretControl,
+        variables: VariableStore,
         encryption: SpecEncryption,
         images: ImageService,
         storage: StorageService,
@@ -171,6 +173,7 @@ class ServiceOperations:
         self._blob_sharing = blob_sharing
         self._blob_replication = blob_replication
         self._secrets = secrets
+        self._variables = variables
         self._encryption = encryption
         self._images = images
         self._storage = storage
@@ -223,7 +226,7 @@ class ServiceOperations:
         request = msgspec.structs.replace(request, specs=comparison.specs)
         request, warnings = await self._images.resolve(request, deployer, is_plan=True)
         request = self._with_write_protection(request)
-        storage = await self._storage.plan(request.specs, is_confined=bool(deployer.projects))
+        storage = await self._storage.plan(request.specs, request.seeds, is_confined=bool(deployer.projects))
         request, state = msgspec.structs.replace(request, specs=storage.specs), self._storage.preview(storage)
         conflict, notes = self._review_data(request, storage, deployer)
         notes += (*prepared.warnings, *adapted, *await self._review_omissions(request))
@@ -399,7 +402,7 @@ class ServiceOperations:
         request, warnings = await self._images.resolve(request, deployer, is_plan=False)
         request = self._with_write_protection(request)
         request, preview, data_warnings = await with_data(self._sources, prepared._replace(request=request), remote)
-        storage = await self._storage.plan(request.specs, is_confined=bool(deployer.projects))
+        storage = await self._storage.plan(request.specs, request.seeds, is_confined=bool(deployer.projects))
         request = msgspec.structs.replace(request, specs=storage.specs)
         request_to_command.check_quotas(self._replica.state, request)
         conflict, notes = self._review_data(request, storage, deployer)
@@ -423,7 +426,7 @@ class ServiceOperations:
         command = self._put_command(request, request_id, by, preview)
         if is_atomic:
             command = self._secrets.attach(command, request.secrets)
-        reply = await self._commit_deploy(command, request.rehearsal)
+        reply = await self._commit_deploy(self._variables.attach(command, request.variables), request.rehearsal)
         # A new preview may have its data before the images have spread, and the client would not see that it is new.
         previews = preview_views(self._replica.state, {one.project for one in request.specs if not is_run(one)})
         late = await self._images.complete(request, reply, began_at)

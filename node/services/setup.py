@@ -28,6 +28,7 @@ from node.services.endpoints.restores import RestoreEndpoints
 from node.services.endpoints.route_readiness import ReadinessEndpoints
 from node.services.endpoints.service_blobs import ServiceBlobEndpoints
 from node.services.endpoints.services import ServiceEndpoints
+from node.services.endpoints.sources import SourceEndpoints
 from node.services.endpoints.update_progress import UpdateProgressEndpoints
 from node.services.endpoints.watch import WatchEndpoints
 from node.services.endpoints.webhooks import WebhookEndpoints
@@ -81,6 +82,7 @@ class Services:
         self._apply_routes = apply_routes
         self._context, self._cluster = context, cluster
         self._images = workloads.images.lookup
+        self._storage = workloads.storage
         self._registries, self._egress = workloads.registries, workloads.egress
         self._losses = LossPredictor(context, cluster, workloads.images.peers)
         clock, replica, observed = context.clock, cluster.replica, context.observed
@@ -101,6 +103,7 @@ class Services:
             blob_sharing=cluster.blob_sharing,
             blob_replication=self._blob_replication,
             secrets=cluster.secrets.control,
+            variables=cluster.secrets.variables,
             encryption=cluster.secrets.spec_encryption,
             images=workloads.images,
             storage=workloads.storage,
@@ -184,7 +187,7 @@ class Services:
         webhooks, repository_reader = WebhookService(proposer, reader), self._restores.sources.repository.reader
         services = ServiceEndpoints(self.queries, self.operations, membership, self._context.alerts)
         hidden = HiddenSettings(self.queries, reader)
-        deploys = DeployEndpoints(self.operations, self._registries, hidden, repository_reader)
+        deploys = DeployEndpoints(self.operations, self._registries, hidden, repository_reader, cluster.secrets.control)
         cloner = ProjectCloner(proposer, cluster.secrets.credentials, cluster.secrets.control.value)
         checker = TagChecker(proposer, self._images, lambda: observed.nodes)
         operations, situation = self.operations, cluster.replica.situation
@@ -204,6 +207,7 @@ class Services:
                 RestoreEndpoints(self._restores, repository_reader),
                 UpdateProgressEndpoints(lambda: proposer.state),
                 FollowedImageEndpoints(follower, proposer, reader),
+                SourceEndpoints(cluster.secrets.variables, cluster.secrets.control, self._storage, reader),
                 LockEndpoints(self._locks),
                 QuotaEndpoints(Quotas(proposer, reader)),
                 GitPushEndpoints(self._pushes),

@@ -15,6 +15,7 @@ from node.app_data.volumes.bind_path_inspection import PathSurvey
 from node.app_data.volumes.compose_adoption import ComposeAdoption
 from node.app_data.volumes.mounts import Mounts
 from node.app_data.volumes.previous_writers import PreviousWriters
+from node.app_data.volumes.seeding import Seeder
 from node.app_data.volumes.transfer.context import TransferContext
 from node.app_data.volumes.volume_monitor import VolumeMonitor
 from node.cluster.replication.legacy_image_sharing import share_images
@@ -44,6 +45,7 @@ from node.workloads.runner import ReplicaRunner, Traffic
 from node.workloads.runtime_factory import Runtimes
 from node.workloads.start_preparation import WorkloadBuilder
 from orca.model.failover import WriteHold
+from orca.model.sources.directories import ROOT_SUFFIX
 
 
 def _workload_builder(
@@ -135,7 +137,9 @@ class Workloads:
         self._survey = PathSurvey(node, cluster.mesh, cluster.other_nodes, engine)
         compose = None if runtimes.docker is None else runtimes.docker.compose
         self._adoption = ComposeAdoption(node, context.identity.name, clock, replica, compose)
-        self.storage = StorageService(node, clock, replica, self._survey.run)
+        self._seeder = Seeder(cluster.mesh, context.blobs, cluster.blob_sharing)
+        directories = f"{context.data_path.absolute()}{ROOT_SUFFIX}"
+        self.storage = StorageService(node, clock, replica, self._survey.run, self._seeder.rpc.call, directories)
         self._volume_monitor = VolumeMonitor(
             node,
             clock,
@@ -207,6 +211,7 @@ class Workloads:
                 Purpose.PINNED_IMAGE: self.images.peers.serve,
                 Purpose.INSPECTION: self.inspector.rpc.serve,
                 Purpose.STORAGE: self._survey.serve,
+                Purpose.SEED: self._seeder.rpc.serve,
                 Purpose.LEASES: runner.singletons.rpc.serve,
                 **share_images(self._runtimes.docker, cluster.mesh, lambda: cluster.replica.state, cluster.other_nodes),
             },

@@ -29,6 +29,7 @@ from orca.client.registries import RegistryCalls
 from orca.client.replica_files import ReplicaFileCalls
 from orca.client.retrying_caller import Caller
 from orca.client.shared_domains import DomainCalls
+from orca.client.sources import SourceCalls
 from orca.client.sso import SsoCalls
 from orca.client.typed_streams import Guarded, build_lines, events, line_items, log_records, sse_items
 from orca.client.volumes import VolumeCalls
@@ -144,6 +145,7 @@ class NodeClient(NodeReads, CallGroup):
         self.about_backups = BackupCalls(address, caller, new_request_id)
         self.about_compose = ComposeProjectCalls(caller)
         self.about_files = ReplicaFileCalls(address, caller)
+        self.about_sources = SourceCalls(caller, new_request_id)
         self.about_volumes = VolumeCalls(address, caller, new_request_id)
 
     async def aclose(self) -> None:
@@ -563,8 +565,8 @@ class NodeClient(NodeReads, CallGroup):
 
     async def _post_specs(self, target: str, request: DeployRequest, reply: type[R], *, is_write: bool) -> R:
         """Post a deploy or plan. A node that predates image pinning gets it again without the fields for that."""
-        # For a preview, the node may have to search the backup repository.
-        timeout_s = None if request.copy is None else BLOB_TIMEOUT_S
+        # For a preview, the node may have to search the backup repository. Seeds may have to go to another node.
+        timeout_s = None if request.copy is None and not request.seeds else BLOB_TIMEOUT_S
         try:
             return await self._call("POST", target, reply, request, is_write=is_write, timeout_s=timeout_s)
         except InvalidRequestError as error:

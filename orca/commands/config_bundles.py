@@ -65,11 +65,11 @@ def ship_config(given: DeployInput, binds: Sequence[RelativeBind], *, checkout: 
         replace(spec, mounts=tuple(shipped.get((spec.id, one.target), one) for one in spec.mounts))
         for spec in given.specs
     )
+    packed = [bind for bind in configs if (bind.service, bind.mount.target) in shipped]
     if checkout is None:
-        packed = [bind for bind in configs if (bind.service, bind.mount.target) in shipped]
-        given = replace(given, unshipped_specs=given.specs, host_binds=_host_binds(packed))
+        given = replace(given, unshipped_specs=given.specs)
         warnings += _snapshot_warnings(packed)
-    return replace(given, specs=specs, blobs=blobs, warnings=tuple(warnings))
+    return replace(given, specs=specs, blobs=blobs, host_binds=_host_binds(packed), warnings=tuple(warnings))
 
 
 def _host_binds(binds: Sequence[RelativeBind]) -> dict[ServiceId, tuple[MountSpec, ...]]:

@@ -23,10 +23,12 @@ from orca.commands.update_waiter import wait_for_update
 from orca.errors import InvalidRequestError, InvalidSpecError, OrcaError, Problem, UnsupportedMediaTypeError
 from orca.model.build import BuildOptions, BuildSpec
 from orca.model.core_api_view import ChangeReply, DeployRequest, ImageBuild
-from orca.model.ids import BlobDigest, SecretId, ServiceId
+from orca.model.ids import BlobDigest, ProjectName, SecretId, ServiceId
 from orca.model.image_reference import parse_reference
 from orca.model.preview import CopyRequest
 from orca.model.registry_credentials import RegistryCredentials
+from orca.model.sources.directories import Seed
+from orca.model.sources.variables import ProjectVariables
 from orca.model.spec import MountSpec, ServiceSpec
 from orca.model.updates.progress import RehearsalRequest
 
@@ -48,6 +50,8 @@ class DeployInput(msgspec.Struct, frozen=True, kw_only=True):
     keep: tuple[ServiceId, ...] = ()
     """Deployed services that are not pruned."""
     credentials: tuple[str, ...] = ()
+    variables: dict[ProjectName, ProjectVariables] = {}
+    seeds: dict[str, Seed] = {}
 
 
 class DeployOptions(msgspec.Struct, frozen=True, kw_only=True):
@@ -127,6 +131,8 @@ async def deploy_services(
         ticket=ticket,
         host_binds=given.host_binds,
         credentials=given.credentials,
+        variables=given.variables,
+        seeds=given.seeds,
         copy=options.copy,
         rehearsal=options.rehearsal,
     )

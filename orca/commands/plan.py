@@ -52,6 +52,7 @@ async def plan_services(
         builds=builds,
         host_binds=given.host_binds,
         credentials=given.credentials,
+        seeds=given.seeds,
         copy=copy,
     )
     reply = await send_specs(partial(_send, client), request, given.unshipped_specs, report)

@@ -31,6 +31,8 @@ from orca.model.node import NodeAvailability, NodeFacts
 from orca.model.postgres import PostgresView
 from orca.model.preview import CopyRequest, CopyView
 from orca.model.registry_credentials import RegistryCredentials
+from orca.model.sources.directories import Seed
+from orca.model.sources.variables import ProjectVariables
 from orca.model.spec import MountSpec, RouteSpec, RuntimeKind, ScheduleSpec, ServiceSpec
 from orca.model.units import WallMs
 from orca.model.updates.progress import RehearsalRequest, UpdateView
@@ -248,6 +250,7 @@ class DeployRequest(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
     `credentials` are values in the specs to mask and encrypt, in addition to those that the node recognizes.
     `copy` creates or changes a copy of another project. Its restrictions apply to every later deploy, also without it.
     With `rehearsal`, the deploy only begins an update, which applies the specs once they have worked on a copy.
+    `variables` are stored with the specs, for deploys that lack them. `seeds` fill new project directories, by path.
     """
 
     specs: tuple[ServiceSpec, ...]
@@ -266,6 +269,8 @@ class DeployRequest(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
     credentials: Annotated[tuple[str, ...], msgspec.Meta(max_length=10_000)] = ()
     copy: CopyRequest | None = None
     rehearsal: RehearsalRequest | None = None
+    variables: dict[ProjectName, ProjectVariables] = {}
+    seeds: dict[str, Seed] = {}
 
     def __repr__(self) -> str:
         return f"DeployRequest({[spec.id for spec in self.specs]}, secrets {sorted(self.secrets)})"

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final
 from orca import compat
 from orca.model.ids import ProjectName, SecretId, display_name
 from orca.model.registry_credentials import LOGIN_PREFIX
+from orca.model.sources.variables import SECRET_SUFFIX
 from orca.model.spec import ServiceSpec
 
 SECRET_NAME: Final = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,127}")
@@ -41,7 +42,7 @@ def zone_secret(zone: str) -> SecretId:
 
 def is_internal(secret: SecretId) -> bool:
     """Return whether `secret` is internal, so that users can neither list nor set it."""
-    if secret == SSO_CLIENT_SECRET:
+    if secret == SSO_CLIENT_SECRET or secret.endswith(SECRET_SUFFIX):
         return True
     return secret.startswith((f"{ACME_PROJECT}/", LOGIN_PREFIX, _ZONE_PREFIX, _BACKUP_PREFIX, _CREDENTIAL_KEY_PREFIX))
 

@@ -176,7 +176,7 @@ def _read_secrets(item: Item, context: Context) -> dict[str, bytes]:
 
 
 def read_secret(definition: Section, context: Context) -> bytes | None:
-    """Read a build secret from its `file` or `environment`. It goes to the builder and is never stored."""
+    """Read a build secret from its `file` or `environment`. It goes to the builder, and not into the release."""
     source = definition.exclusive("file", "environment")
     if source is None:
         definition.item.refuse("a build secret needs a file or a variable", "file or environment")
@@ -184,10 +184,13 @@ def read_secret(definition: Section, context: Context) -> bytes | None:
         return None
     if source is definition.get("file"):
         return _read_file(source, text, context)
-    if text not in context.environment:
+    try:
+        value = context.environment[text]  # by index, or the project would store it; see `WatchedVariables`
+    except KeyError:
         source.ignore(f"variable {shown(text)} is not set, so the build secret is empty")
-    source.spend(characters=len(context.environment.get(text, "")))
-    return context.environment.get(text, "").encode(errors="surrogateescape")
+        return b""
+    source.spend(characters=len(value))
+    return value.encode(errors="surrogateescape")
 
 
 def read_ssh_keys(item: Item, paths: Mapping[str, str], context: Context) -> dict[str, bytes]:

@@ -7,7 +7,7 @@ and double-quoted values are expanded.
 
 import re
 from collections import ChainMap
-from collections.abc import Iterator, Mapping, MutableMapping
+from collections.abc import Iterable, Iterator, Mapping, MutableMapping
 from typing import Final, cast
 
 import msgspec
@@ -66,11 +66,23 @@ def parse_env(
     References are looked up in `environment`, then in the lines before, then in `earlier`, the result of previous
     files. The line and name of every reference to an unset variable are appended to `unset`.
     """
+    budget = budget or Budget()
+    return evaluate(assignments(text, budget), environment, earlier or {}, budget, unset)
+
+
+def evaluate(
+    lines: Iterable[Assignment],
+    environment: Mapping[str, str],
+    earlier: Mapping[str, str],
+    budget: Budget,
+    unset: list[tuple[int, str]] | None = None,
+) -> dict[str, str | None]:
+    """Like `parse_env`, for lines that are already read."""
     found: dict[str, str | None] = {}
-    own, budget = dict(earlier or {}), budget or Budget()
+    own = dict(earlier)
     _spend(budget, 1, steps=len(own) // 32)
     interpolator = Interpolator(ChainMap(cast("MutableMapping[str, str]", environment), own), budget)
-    for one in assignments(text, budget):
+    for one in lines:
         if one.written is not None:
             found[one.name] = own[one.name] = one.value(interpolator)
         elif one.name in environment or one.name not in found:
@@ -95,6 +107,16 @@ def parse_raw_env(text: str, budget: Budget | None = None) -> dict[str, str | No
         _spend(budget, number, values=1, characters=len(line))
         found[name] = value if mark else None
     return found
+
+
+def read_assignments(text: str, budget: Budget, *, is_raw: bool) -> list[Assignment]:
+    """Return the lines of an env file in either format. Raises EnvTextError."""
+    if not is_raw:
+        return list(assignments(text, budget))
+    values = parse_raw_env(text, budget).items()
+    return [
+        Assignment(line=1, name=name, written=value, template=value or "", is_literal=True) for name, value in values
+    ]
 
 
 def assignments(text: str, budget: Budget) -> Iterator[Assignment]:

@@ -1,9 +1,12 @@
 """Load service files from disk. Blocks; call from a thread."""
 
+import posixpath
 import re
 import stat
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Generator, Iterable, Mapping
+from contextlib import contextmanager
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -12,14 +15,16 @@ from msgspec.structs import replace
 
 from orca.errors import InvalidRequestError, InvalidSpecError, NotFoundError, PayloadTooLargeError, Problem
 from orca.model.ids import ProjectName, split_service_id
+from orca.model.sources.variables import DEFAULT_FILE, VariablesReply
 from orca.model.spec import ServiceSpec
 from orca.specs.budget import FILE_STEPS, Budget
-from orca.specs.compose_project_name import NameSources, former_name, project_of
-from orca.specs.env_file import EnvTextError, parse_env
+from orca.specs.compose_project_name import NameSources, ProjectNames, former_name, project_of
+from orca.specs.env_file import Assignment, EnvTextError, evaluate, parse_env
 from orca.specs.error_collector import Findings
 from orca.specs.named_pipe import read_pipe
 from orca.specs.parse_tree import Node, as_table, text_at
 from orca.specs.reader_types import Context, FileAccess, FileReading
+from orca.specs.stored_variables import VariableSources, WatchedVariables
 from orca.specs.text_decoding import SPEC_BYTES_MAX
 from orca.specs.text_loader import LoadedFile, read_sources, validate_readings
 from orca.specs.yaml_parser import parse_documents
@@ -39,6 +44,10 @@ class ComposeOptions(msgspec.Struct, frozen=True, kw_only=True):
 
     `overrides` are merged into the first file. `name` is `-p`. `has_env_files` means that `--env-file` replaces `.env`.
     For `kept`, see `NameSources`. `piped` collects what was read from named pipes, for the next load of a command.
+
+    `env_files` are those of `--env-file`, unless their values are already in the environment. `stored_of` returns what
+    a project has stored, and `committed_text` a file as git has it. Untrusted files may refer to anything inside
+    `fence`, which is by default their own directory.
     """
 
     overrides: tuple[Path, ...] = ()
@@ -46,6 +55,10 @@ class ComposeOptions(msgspec.Struct, frozen=True, kw_only=True):
     has_env_files: bool = False
     kept: Mapping[ProjectName, ProjectName] = {}
     piped: dict[Path, bytes] = {}
+    env_files: tuple[Path, ...] = ()
+    stored_of: Callable[[ProjectName], VariablesReply] | None = None
+    committed_text: Callable[[Path], str | None] | None = None
+    fence: Path | None = None
 
 
 def load_path(
@@ -67,8 +80,35 @@ def load_path(
 
     Raises NotFoundError, PayloadTooLargeError (over 1 MiB per file) or InvalidSpecError.
     """
-    loader = _Loader(path, project, environment or {}, profiles, compose or ComposeOptions(), is_foreign)
-    return validate_readings(loader.readings(), existing)
+    options = compose or ComposeOptions()
+    new_loader = partial(_Loader, path, project, environment or {}, profiles, options, is_foreign)
+
+    # A push is for one project. Elsewhere the files name it, so they are first read without what it has stored.
+    stored = VariablesReply()
+    if is_foreign and project is not None and options.stored_of is not None:
+        stored = options.stored_of(project)
+    loader = new_loader(stored)
+    readings = loader.readings()
+    names = readings[0].names
+    if names is None:
+        return validate_readings(readings, existing)
+
+    if not is_foreign and options.stored_of is not None:
+        stored = options.stored_of(names.project)
+        if stored.variables.files or stored.variables.environment or stored.secrets:
+            loader = new_loader(stored)
+            readings = loader.readings()
+            _check_same_project(names, readings[0].names)
+    return replace(validate_readings(readings, existing), variables=loader.sources)
+
+
+def _check_same_project(first: ProjectNames, second: ProjectNames | None) -> None:
+    """Raise InvalidRequestError if a stored variable would take the stored values to another project."""
+    if second is not None and second.project != first.project:
+        raise InvalidRequestError(
+            f"these files are for project {first.project}, but its stored variables name them {second.project}",
+            hint=f"use `-p {first.project}`",
+        )
 
 
 def projects_in(directory: Path, environment: Mapping[str, str]) -> frozenset[ProjectName]:
@@ -118,7 +158,14 @@ class _Loader:
     profiles: frozenset[str]
     options: ComposeOptions
     is_foreign: bool
+    stored: VariablesReply = field(default_factory=VariablesReply)
     budget: Budget = field(default_factory=Budget)
+
+    def __post_init__(self) -> None:
+        self._base = self.root.resolve() if self.root.is_dir() else self.root.resolve().parent
+        self.sources = VariableSources(self.stored.variables, frozenset(self.stored.secrets), is_commit=self.is_foreign)
+        if (committed_text := self.options.committed_text) is not None:
+            self.sources.committed_text = lambda key: committed_text(self._base / key)
 
     def readings(self) -> list[FileReading]:
         root = self.root
@@ -180,7 +227,7 @@ class _Loader:
         listed = variables.get("COMPOSE_PROFILES", "").split(",")
         context = Context(
             findings=Findings(sources[0][0], self.budget),
-            files=FileAccess(_reader_in(directory, self.root if self.is_foreign else None)),
+            files=FileAccess(partial(self._read_file, directory), self.sources, partial(self._key, directory)),
             project=self.project or (project_of(directory.name) if directory.parent.name == _TREE else None),
             environment=variables,
             profiles=self.profiles or frozenset(filter(None, map(str.strip, listed))),
@@ -192,31 +239,88 @@ class _Loader:
         reading = read_sources(sources, context, names)
         reading.documents = tuple(map(str, files))
         if reading.names is not None:
-            self._warn_of_unread_variables(directory / ".env", sources, reading.findings)
+            self._warn_of_unread_variables(directory / ".env", sources, variables, reading.findings)
         return reading
 
-    def _warn_of_unread_variables(self, file: Path, sources: list[tuple[str, bytes]], findings: Findings) -> None:
+    def _warn_of_unread_variables(
+        self, file: Path, sources: list[tuple[str, bytes]], variables: Mapping[str, str], findings: Findings
+    ) -> None:
         if self.options.has_env_files and file.is_file():
             text = read_bounded(file, SPEC_BYTES_MAX, "an environment file").decode("utf-8-sig", "replace")
-            names = set(re.findall(r"^(?:export )?(\w+)=", text, re.MULTILINE)) - self.environment.keys()
+            names = set(re.findall(r"^(?:export )?(\w+)=", text, re.MULTILINE)) - variables.keys()
             words = {word for _, content in sources for word in re.findall(rb"\w+", content)}
             if used := sorted(name for name in names if name.encode() in words):
                 advice = f"add `--env-file {file}` first to keep {', '.join(used)}"
                 findings.ignore(0, "", f"not read, because --env-file replaces it; {advice}", file=file.name)
 
     def _variables(self, directory: Path, known: Mapping[str, str]) -> Mapping[str, str]:
-        """Return the `known` variables on top of those in the directory's `.env`, or in COMPOSE_ENV_FILES."""
-        listed = self.environment.get("COMPOSE_ENV_FILES")
+        """Return the `known` variables on top of those in the directory's `.env`, or in the files that replace it."""
+        named = self._named_env_files()
         is_disabled = self.environment.get("COMPOSE_DISABLE_ENV_FILE", "").lower() in {"1", "t", "true"}
-        if self.options.has_env_files or (is_disabled and not listed):
-            return known
-        self._check(directory / ".env")
-        files = list(map(Path, listed.split(","))) if listed else _present(directory, (".env",))
-        if not listed and (pipe := directory / ".env").is_fifo():
-            files = [pipe.resolve()]
-            if not self.is_foreign and files[0] not in self.options.piped:  # a node rejects it instead of waiting
-                self.options.piped[files[0]] = read_pipe(pipe, SPEC_BYTES_MAX)
-        return {**read_env_files(files, known, self.budget, self.options.piped), **known}
+        files = named or ([] if self.options.has_env_files or is_disabled else [directory / DEFAULT_FILE])
+        lines = [self._env_lines(file, is_required=bool(named)) for file in files]
+        if known is self.environment:  # a directory of COMPOSE_FILE comes second, and only adds to the first
+            known = self.sources.choose([self._key_of_env_file(file) for file in files] or [DEFAULT_FILE], known)
+
+        found: dict[str, str] = {}
+        for file, assignments in zip(files, lines, strict=True):
+            with _env_errors(file, self.budget):
+                values = evaluate(assignments, WatchedVariables(known, self.sources.asked), found, self.budget)
+            found |= {name: value for name, value in values.items() if value is not None}
+        return {**found, **known}
+
+    def _named_env_files(self) -> list[Path]:
+        """Return the files that replace `.env`. Those of an earlier deploy do, unless the checkout owns a `.env`."""
+        if self.options.has_env_files:
+            return list(self.options.env_files)
+        if listed := self.environment.get("COMPOSE_ENV_FILES"):
+            return list(map(Path, listed.split(",")))
+        earlier = self.sources.stored.variable_files
+        if earlier == (DEFAULT_FILE,):
+            return []
+        self._env_lines(self._base / DEFAULT_FILE, is_required=False)
+        return [] if DEFAULT_FILE in self.sources.owned else [self._base / key for key in earlier]
+
+    def _env_lines(self, file: Path, *, is_required: bool) -> list[Assignment]:
+        """Return the lines that apply for a file with variables, which the project may have stored."""
+        key = self._key_of_env_file(file)
+        is_required = is_required and key not in self.sources.stored.files
+        text = None
+        with _env_errors(file, self.budget):
+            if self._may_read(file, key) and (is_required or file.is_file() or file.is_fifo()):
+                text = read_env_text(file, self._piped(file))
+            return self.sources.read(key, text, self.budget)
+
+    def _piped(self, file: Path) -> bytes | None:
+        """Return what a `.env` that is a named pipe has delivered. A node rejects it instead of waiting."""
+        if self.is_foreign or file.name != DEFAULT_FILE or not file.is_fifo():
+            return None
+        if (pipe := file.resolve()) not in self.options.piped:
+            self.options.piped[pipe] = read_pipe(pipe, SPEC_BYTES_MAX)
+        return self.options.piped[pipe]
+
+    def _key_of_env_file(self, file: Path) -> str:
+        return self._key(file.parent.resolve(), file.name)
+
+    def _key(self, directory: Path, path: str) -> str:
+        """Return the name under which the project stores an env file. It is the same in every checkout."""
+        return path if path.startswith("/") else posixpath.relpath(directory / path, self._base)
+
+    def _read_file(self, directory: Path, path: str) -> bytes:
+        """Read a file that a service refers to."""
+        if not self._may_read(directory / path, self._key(directory, path)):
+            raise FileNotFoundError(path)
+        return read_bounded(directory / path, MODULE_BYTES_MAX, "a file referenced by a service")
+
+    def _may_read(self, file: Path, key: str) -> bool:
+        """Raise InvalidRequestError for a file outside the pushed ones, unless a stored copy stands in for it."""
+        try:
+            self._check(file)
+        except InvalidRequestError:
+            if key not in self.sources.stored.files:
+                raise
+            return False
+        return True
 
     def _content(self, file: Path) -> bytes:
         self._check(file)
@@ -233,7 +337,7 @@ class _Loader:
 
     def _check(self, path: Path) -> None:
         if self.is_foreign:
-            check_inside(path, self.root)
+            check_inside(path, self.options.fence or self.root)
 
     def _shown(self, file: Path) -> str:
         return str(file.relative_to(self.root) if self.root.is_dir() and file.is_relative_to(self.root) else file)
@@ -263,17 +367,6 @@ def _is_inside(path: Path, root: Path) -> bool:
     return real.is_relative_to(root) and real.samefile(path)
 
 
-def _reader_in(directory: Path, fence: Path | None) -> Callable[[str], bytes]:
-    """Return a reader for paths relative to `directory` that rejects any outside `fence`."""
-
-    def read_file(path: str) -> bytes:
-        if fence is not None:
-            check_inside(directory / path, fence)
-        return read_bounded(directory / path, MODULE_BYTES_MAX, "a file referenced by a service")
-
-    return read_file
-
-
 def read_bounded(file: Path, limit: int, what: str) -> bytes:
     """Read a regular file. Raises OSError, or PayloadTooLargeError above `limit` bytes."""
     status = file.stat()
@@ -299,15 +392,22 @@ def read_env_files(
     found: dict[str, str] = {}
     budget = budget or Budget()
     for file in files:
-        try:
+        with _env_errors(file, budget):
             values = parse_env(read_env_text(file, (piped or {}).get(file)), environment, earlier=found, budget=budget)
-        except EnvTextError as error:
-            if budget.exceeded:
-                raise Findings(str(file), budget).over_budget(error.line) from error
-            problem = Problem(message=str(error), file=str(file), line=error.line, allowed="NAME=value lines")
-            raise InvalidSpecError(f"{problem}; nothing was deployed", problems=(problem,)) from error
         found |= {name: value for name, value in values.items() if value is not None}
     return found
+
+
+@contextmanager
+def _env_errors(file: Path, budget: Budget) -> Generator[None, None, None]:
+    """Turn an invalid line of an env file into InvalidSpecError."""
+    try:
+        yield
+    except EnvTextError as error:
+        if budget.exceeded:
+            raise Findings(str(file), budget).over_budget(error.line) from error
+        problem = Problem(message=str(error), file=str(file), line=error.line, allowed="NAME=value lines")
+        raise InvalidSpecError(f"{problem}; nothing was deployed", problems=(problem,)) from error
 
 
 def read_env_text(file: Path, content: bytes | None = None) -> str:

@@ -15,6 +15,7 @@ from orca.model.updates.setting import UpdateSetting
 from orca.specs.budget import FILE_STEPS
 from orca.specs.compose_project_name import ProjectNames
 from orca.specs.error_collector import Findings
+from orca.specs.stored_variables import VariableSources
 from orca.specs.typed_cursor import Item
 
 ReadFile: TypeAlias = Callable[[str], bytes]
@@ -27,10 +28,14 @@ class FileAccess:
     """Reads the files that a spec refers to and stores their content by digest.
 
     `secrets` holds secret values by name; they are never stored as blobs. `variables` are the names and values that
-    come from outside the service file.
+    come from outside the service file. `key_of` returns the name under which `sources` knows an env file.
     """
 
-    def __init__(self, read_file: ReadFile | None) -> None:
+    def __init__(
+        self, read_file: ReadFile | None, sources: VariableSources | None = None, key_of: Callable[[str], str] = str
+    ) -> None:
+        self.sources = sources or VariableSources()
+        self.key_of = key_of
         self.blobs: dict[BlobDigest, bytes] = {}
         self.secrets: dict[str, bytes] = {}
         self.variables: set[tuple[str, str]] = set()

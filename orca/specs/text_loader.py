@@ -23,6 +23,7 @@ from orca.specs.project_validation import find_faults
 from orca.specs.reader_types import Context, FileAccess, FileReading, ReadService
 from orca.specs.relative_binds import RelativeBind, relative_binds
 from orca.specs.service_file import read_service_file
+from orca.specs.stored_variables import VariableSources, WatchedVariables
 from orca.specs.text_decoding import decode_text
 from orca.specs.toml_parser import parse_toml
 from orca.specs.yaml_parser import parse_documents
@@ -37,7 +38,7 @@ class LoadedFile(msgspec.Struct, frozen=True, kw_only=True):
     `builds` built, before the specs are deployed. `ignored` lists harmless settings that have no effect. `kind` is
     `toml` or `compose`; `names` is set for the latter. `documents` are the service files and `sources` the other files
     that were read. `disabled` are the services of inactive profiles. `credentials` are values in the specs that
-    only their origin marks as such.
+    only their origin marks as such. `variables` says where those of a Compose project came from.
     """
 
     specs: tuple[ServiceSpec, ...]
@@ -52,6 +53,7 @@ class LoadedFile(msgspec.Struct, frozen=True, kw_only=True):
     documents: tuple[str, ...] = ()
     disabled: tuple[ServiceId, ...] = ()
     credentials: tuple[str, ...] = ()
+    variables: VariableSources | None = None
 
 
 def load_text(  # noqa: PLR0913 - the inputs are independent
@@ -133,8 +135,9 @@ def read_sources(sources: Sequence[tuple[str, bytes | str]], context: Context, n
     else:
         parsed = [None if text is None else parse_documents(text, findings, name) for name, text in texts]
         documents = [] if None in parsed else [one for file in parsed for one in file or ()]  # no follow-on errors
-        reading.names = chosen = choose_names(documents, names, context.environment, findings)
-        environment = {**context.environment, NAME_VARIABLE: chosen.compose}
+        asked = context.files.sources.asked
+        reading.names = chosen = choose_names(documents, names, WatchedVariables(context.environment, asked), findings)
+        environment = WatchedVariables({**context.environment, NAME_VARIABLE: chosen.compose}, asked)
         context = msgspec.structs.replace(context, project=chosen.project, environment=environment)
         context.files.variables.update(environment.items())
         root = assemble(documents, context)

@@ -2,6 +2,8 @@
 
 from typing import ClassVar, TypeAlias
 
+import msgspec
+
 from consensus.state.commands.base import Change, CommandPart, SystemCommand
 from orca.model.ids import AllocationId, NodeId, ServiceId
 
@@ -20,11 +22,16 @@ class Reservation(CommandPart, frozen=True, kw_only=True):
 
 
 class ReserveVolumes(SystemCommand, frozen=True, kw_only=True, tag="reserve_volumes"):
-    """Choose nodes for bind mounts. Volumes that a replica has written to keep their nodes."""
+    """Choose nodes for bind mounts. Volumes that a replica has written to keep their nodes.
+
+    `seeds` has the `VolumeRecord.seed` of each volume that is about to get the client's files.
+    """
 
     since: ClassVar[int] = 2
+    fields_since: ClassVar[dict[str, int]] = {"seeds": 7}
 
     reservations: tuple[Reservation, ...]
+    seeds: dict[str, str] = msgspec.field(default_factory=dict)
 
 
 class ConfirmVolume(SystemCommand, frozen=True, kw_only=True, tag="confirm_volume"):

@@ -42,6 +42,7 @@ from consensus.state.records import AuditRecord, Outcome
 from consensus.state.schema_gates import SchemaGate
 from orca.model.ids import LogIndex, ServiceId, display_name
 from orca.model.restore import VolumeSource
+from orca.model.secrets import is_internal
 
 SUBJECTS_SHOWN: Final = 5
 TEXT_SHOWN: Final = 300
@@ -130,7 +131,7 @@ def subject_of(command: Change | AdmitNode) -> str:  # noqa: C901, PLR0911 - one
     match command:
         case PutServices():
             services = _listed([display_name(entry.spec.id) for entry in command.entries])
-            secrets = _listed([one.secret for one in command.secrets])
+            secrets = _listed([one.secret for one in command.secrets if not is_internal(one.secret)])
             return f"{services}; secrets {secrets}" if secrets else services
         case PutSecrets() | ReencryptSecrets() | DeleteSecrets():
             named = command.secrets if isinstance(command, DeleteSecrets) else [one.secret for one in command.entries]

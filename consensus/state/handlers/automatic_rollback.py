@@ -9,6 +9,7 @@ from consensus.state.handlers.kept_protection import with_present_failover
 from consensus.state.handlers.revisions import add_revision, set_stopped, storable_kind
 from consensus.state.handlers.secret_versions import restore_versions
 from consensus.state.handlers.spec_checks import relayed_port_conflict
+from consensus.state.handlers.variables import return_variables
 from consensus.state.postgres_deploy_checks import deploy_conflict, is_turning_on
 from consensus.state.records import RevisionKind, RevisionRecord, ServiceRecord
 from consensus.state.releases import follower_targets
@@ -83,6 +84,7 @@ def _return_to(
     new = replace(new, kind=storable_kind(state, RevisionKind.ROLLBACK))
     change = add_revision(state, new, is_promoted=True, is_stopped=is_stopped)
     restore_versions(state, record.current, new)
+    return_variables(state, record.spec.project)
     after = state.services[record.id]
     rollout = replace(after.rollout, is_way_back=True, message=f"{reason}; rolled back to revision {target.revision}")
     state.services[record.id] = replace(after, rollout=rollout)

@@ -38,6 +38,7 @@ from consensus.state.handlers.results_and_validation import (
 from consensus.state.handlers.revisions import deadline_of, set_stopped
 from consensus.state.handlers.secret_versions import restore_present_versions
 from consensus.state.handlers.service_removal import remove_service, set_former_services
+from consensus.state.handlers.variables import return_variables
 from consensus.state.records import JobResult, RevisionRecord, ServiceRecord
 from consensus.state.releases import has_been_placed, services_of
 from consensus.state.restore_records import ProjectRestore, ReplacedData, ServiceGoal
@@ -359,6 +360,7 @@ def _end(
             set_stopped(state, service, at_ms, is_stopped=not goal.is_running)
     if revisions and restore.phase is RestorePhase.DONE and state.schema >= SchemaGate.FORMER_SERVICES:
         _record_in_release(state, project, restore)
+        return_variables(state, project, is_restore=True)
         if any(goal.has_earlier_secrets for goal in present.values()):
             running = [record for record in services_of(state, project) if not record.is_stopped]
             restore_present_versions(state, [record for record in running if not is_run(record.spec)])

@@ -53,6 +53,7 @@ def next_revision(
         secrets=pins if state.schema >= SchemaGate.SECRET_PINS else {},
         release=None if record is None else record.current.release,
         kind=storable_kind(state, kind),
+        variables=None if record is None else record.current.variables,
     )
 
 

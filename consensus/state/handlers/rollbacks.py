@@ -19,6 +19,7 @@ from consensus.state.handlers.revisions import add_revision, next_revision, set_
 from consensus.state.handlers.scaling import as_scaled
 from consensus.state.handlers.secret_versions import restore_versions
 from consensus.state.handlers.spec_checks import check_relayed_ports, check_routes, check_secrets, check_writers
+from consensus.state.handlers.variables import return_variables
 from consensus.state.records import ReleaseRecord, RevisionKind, RevisionRecord, ServiceRecord
 from consensus.state.releases import Targets, has_been_placed, is_safe_rollback, project_targets, services_of
 from consensus.state.secret_pins import pins_of
@@ -51,6 +52,7 @@ def roll_back_service(
     is_automatic = command.actor == REMEDIATION_ACTOR
     followers = roll_back_followers(state, record, command.to, command.at_ms) if is_automatic else []
     change = restore_revision(state, wanted, command, is_stopped=False)
+    return_variables(state, record.spec.project)
     touch_plans(state, at)
     return HandlerResult(changes=(change, *followers))
 
@@ -84,6 +86,7 @@ def roll_back_project(state: ClusterState, at: StateRevision, command: RollbackP
         end_jobs(state, record)
         changes.append(set_stopped(state, record.id, command.at_ms, is_stopped=True))
     changes += [set_stopped(state, record.id, command.at_ms, is_stopped=False) for record in starting]
+    return_variables(state, command.project)
     proven = tuple(record.id for record in stopping if record.rollout.state is RolloutState.COMPLETED)
     state.releases[command.project] = ReleaseRecord(
         number=last.number + 1, stopped=proven, started=tuple(record.id for record in starting)
@@ -187,7 +190,8 @@ def restore_revision(
     cause = f"rollback to {source.revision}"
     pins = pins_of(state, source)
     new = next_revision(state, source.spec, source.template, cause, command, kind=RevisionKind.ROLLBACK, secrets=pins)
-    change = add_revision(state, replace(new, release=source.release), is_promoted=True, is_stopped=is_stopped)
+    new = replace(new, release=source.release, variables=source.variables)
+    change = add_revision(state, new, is_promoted=True, is_stopped=is_stopped)
     if record is not None:
         restore_versions(state, record.current, new)
     return change

@@ -160,11 +160,14 @@ def unpin(state: ClusterState, secrets: Collection[SecretId]) -> None:
     def remaining(pins: Pins) -> Pins:
         return {name: pin for name, pin in pins.items() if pin.secret not in secrets}
 
+    def without_pins(revision: RevisionRecord) -> RevisionRecord:
+        if revision.variables is not None and revision.variables.secret in secrets:
+            revision = replace(revision, variables=None)
+        rotated = remaining(revision.rotated_secrets)
+        return replace(revision, secrets=remaining(revision.secrets), rotated_secrets=rotated)
+
     def unpinned(revisions: Sequence[RevisionRecord]) -> tuple[RevisionRecord, ...]:
-        return tuple(
-            replace(revision, secrets=remaining(revision.secrets), rotated_secrets=remaining(revision.rotated_secrets))
-            for revision in revisions
-        )
+        return tuple(map(without_pins, revisions))
 
     for record in _services_with_access(state, secrets):
         if (revisions := unpinned(record.revisions)) != record.revisions:

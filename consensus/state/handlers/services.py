@@ -58,6 +58,7 @@ from consensus.state.handlers.scaling import as_scaled, check_limits, with_repli
 from consensus.state.handlers.secret_versions import make_present, new_versions
 from consensus.state.handlers.service_removal import remove_service
 from consensus.state.handlers.spec_checks import check_routes, check_secrets, check_writers
+from consensus.state.handlers.variables import pin_variables
 from consensus.state.host_ties import choose_home
 from consensus.state.records import (
     MaintenanceRecord,
@@ -84,6 +85,7 @@ from orca.model.core_api_view import ChangeAction, RolloutState, ServiceChange
 from orca.model.ids import ProjectName, ServiceId, StateRevision, display_name
 from orca.model.job_derivation import is_run
 from orca.model.rollout_settings import DeployStrategy
+from orca.model.secrets import is_internal
 from orca.model.spec import ServiceSpec
 from orca.model.units import WallMs
 
@@ -158,7 +160,9 @@ def _put_services(state: ClusterState, at: StateRevision, command: PutServices) 
     check_jobs(state, {entry.spec.id: entry.spec for entry in command.entries}, templates)
     arriving = quota_changes_of_deploy(state, (entry.spec for entry in command.entries), pruned)
     check_quotas(state, arriving, None if command.copy is None else command.copy.project)
-    set_marks(state, command.ticket or at, subjects_of(affected, command.prune_projects, carried), "deploy", command)
+    marked = [secret for secret in carried if not is_internal(secret)]  # the variables come with every deploy
+    set_marks(state, command.ticket or at, subjects_of(affected, command.prune_projects, marked), "deploy", command)
+    outgoing = [state.secrets[secret].pin for secret in changed if secret in state.secrets]
     make_present(state, list(changed.values()))
     if command.copy is not None and command.copy.sources is not None:  # a failed attempt has ended its deploy jobs
         for service in pruned_by(state, pruned, (command.copy.project,)):
@@ -172,6 +176,7 @@ def _put_services(state: ClusterState, at: StateRevision, command: PutServices) 
     replaced = {one for one, old in existing.items() if old.current.template != state.services[one].current.template}
     restarted = restart_dependents(state, at, existing, replaced, command)
     changes = [restarted.get(change.service, change) for change in changes]
+    pin_variables(state, changes, carried, outgoing)
     changes += [_prune(state, service, command.at_ms) for service in pruned]
     for service, record in before.items():
         changes += begin_jobs(state, record, service, command)

@@ -29,6 +29,7 @@ from consensus.state.handlers.rollbacks import restore_revision
 from consensus.state.handlers.service_removal import remove_service
 from consensus.state.handlers.services import apply_service
 from consensus.state.handlers.shared_domains import check_claims
+from consensus.state.handlers.variables import return_variables
 from consensus.state.preview_names import named_source
 from consensus.state.preview_queries import is_in_use
 from consensus.state.releases import services_of
@@ -316,6 +317,7 @@ class _Transition:
                 remove_service(self._state, service, self._at_ms)
         for revision in revisions:
             restore_revision(self._state, revision, self._change, is_stopped=not goals[revision.spec.id].is_running)
+        return_variables(self._state, self._project)
         self._enter(UpdatePhase.RETURNING)
 
     def _goals_before(self) -> dict[ServiceId, ServiceGoal]:

@@ -48,6 +48,8 @@ def apply_volume(state: ClusterState, at: StateRevision, command: VolumeCommand)
                 if conflict := relink_conflict(state, one.volume, one.path, one.engine_name):
                     raise CommandRejected("conflict", conflict)
             reserve_volumes(state, command.reservations)
+            for volume in sorted(command.seeds.keys() & state.volumes.keys()):
+                state.volumes[volume] = replace(state.volumes[volume], seed=command.seeds[volume])
         case ConfirmVolume():
             _confirm(state, command)
         case ReportMissingVolume():

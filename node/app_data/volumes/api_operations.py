@@ -1,6 +1,6 @@
 """The storage steps of API requests: deploy, plan, start, and accepting empty volumes."""
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 
 from msgspec.structs import replace
 
@@ -10,37 +10,66 @@ from consensus.state.commands import AcceptEmptyVolumes, ReserveVolumes
 from consensus.state.handlers.volumes import give_up_losses, reserve_volumes
 from consensus.state.schema import explain_lag
 from consensus.state.schema_gates import SchemaGate
+from consensus.state.volume_groups import is_inside
 from consensus.state.volume_queries import describe_losses, losses_of
 from node.app_data.volumes.bind_path_inspection import Findings
 from node.app_data.volumes.bind_planner import StoragePlan, bind_paths, plan_storage
 from node.app_data.volumes.external_volume_planner import plan_links, survey_keys, without_exact_names
+from node.app_data.volumes.project_directories import DirectoryFinder
 from node.app_data.volumes.scaling_checks import review_scaling
+from node.app_data.volumes.seeding import SeedRequest
 from node.cluster.replication.wait_for_schema import wait_for_schema
 from node.core.proposer import raise_if_rejected
 from orca.clock_rng_ids import Clock
-from orca.errors import ConflictError, UpgradePendingError
-from orca.model.ids import NodeId, RequestId, ServiceId, display_name
+from orca.errors import ConflictError, InvalidRequestError, NotAvailableError, UpgradePendingError
+from orca.model.ids import NodeId, ProjectName, RequestId, ServiceId, display_name
 from orca.model.roles_and_ca_states import Author
+from orca.model.sources.directories import DirectoriesReply, DirectoriesRequest, Seed
 from orca.model.spec import ServiceSpec
-from orca.model.storage import needs_storage_options, pinned_volumes, without_overlap, without_storage_options
+from orca.model.storage import (
+    local_volumes,
+    needs_storage_options,
+    pinned_volumes,
+    without_overlap,
+    without_storage_options,
+)
 
 
 class StorageService:
-    """Surveys bind paths and proposes what `bind_planner` decides."""
+    """Surveys bind paths and proposes what `bind_planner` decides. New project directories are below `root`."""
 
     def __init__(
-        self, node: NodeId, clock: Clock, replica: ReplicaDriver, survey: Callable[[Sequence[str]], Awaitable[Findings]]
+        self,
+        node: NodeId,
+        clock: Clock,
+        replica: ReplicaDriver,
+        survey: Callable[[Sequence[str]], Awaitable[Findings]],
+        seed: Callable[[NodeId, SeedRequest], Awaitable[bool]],
+        root: str,
     ) -> None:
         self._node = node
         self._clock = clock
         self._replica = replica
         self._survey = survey
+        self._seed = seed
+        self._root = root
 
-    async def plan(self, specs: Sequence[ServiceSpec], *, is_confined: bool = False) -> StoragePlan:
+    async def find_directories(self, project: ProjectName, request: DirectoriesRequest) -> DirectoriesReply:
+        """Return where `project` has the directories that it mounts by relative paths. Raises OrcaError."""
+        finder = DirectoryFinder(self._replica.state, project, self._root, request)
+        directories = finder.find(await self._survey(finder.paths_to_survey()))
+        return DirectoriesReply(directories=directories, is_preview=project in self._replica.state.project_copies)
+
+    async def plan(
+        self, specs: Sequence[ServiceSpec], seeds: Mapping[str, Seed] | None = None, *, is_confined: bool = False
+    ) -> StoragePlan:
         """Plan the storage of a deploy; changes nothing. `is_confined` means that the caller is limited to projects.
 
         Raises ConflictError, ForbiddenError and UpgradePendingError.
         """
+        seeds = seeds or {}
+        if seeds and (lag := await wait_for_schema(self._replica, SchemaGate.DIRECTORY_SEEDS)):
+            raise NotAvailableError(f"a new directory gets its files only once every node is upgraded; {lag}")
         if any(spec.mounts for spec in specs):
             await wait_for_schema(self._replica, SchemaGate.STORAGE)
         if self._replica.state.schema < SchemaGate.STORAGE:
@@ -51,13 +80,14 @@ class StorageService:
         linked = tuple(links.reservations.values())
         if linked:
             state = self.preview(StoragePlan(specs=(), reservations=linked))
-        plan = plan_storage(state, fleet, [without_exact_names(one) for one in specs], findings, self._node)
+        plan = plan_storage(state, fleet, [without_exact_names(one) for one in specs], findings, self._node, seeds)
         return replace(
             plan,
             reservations=(*linked, *plan.reservations),
             warnings=(*dict.fromkeys(links.warnings), *plan.warnings),
             missing=tuple(dict.fromkeys(links.missing)),
             findings=findings,
+            seeds=seeds,
         )
 
     async def missing_paths(self, paths: Sequence[str]) -> list[str]:
@@ -83,16 +113,41 @@ class StorageService:
         )
 
     async def reserve(self, plan: StoragePlan) -> None:
-        """Commit the nodes that `plan` chose. Raises ConflictError if an external volume is missing."""
+        """Commit the nodes that `plan` chose, and fill its new directories there. Raises OrcaError."""
         if plan.missing:
             hint = (
                 "check its name with `docker volume ls`, and that the node that has it is up; only for a service that "
                 "should start without data, create it with `docker volume create`"
             )
             raise ConflictError(f"{'; '.join(plan.missing)}; nothing was changed", hint=hint)
-        if plan.reservations:
-            command = ReserveVolumes(at_ms=self._clock.wall(), reservations=plan.reservations)
+        seeded = {
+            volume.id: path
+            for spec in plan.specs
+            for volume in local_volumes(spec)
+            for path in plan.seeds
+            if is_inside(volume.path, path)
+        }
+        if plan.reservations or seeded:
+            digests = {volume: plan.seeds[path].digest for volume, path in seeded.items()}
+            command = ReserveVolumes(at_ms=self._clock.wall(), reservations=plan.reservations, seeds=digests)
             raise_if_rejected(await self._replica.propose(command))
+        for path in dict.fromkeys(seeded.values()):
+            await self._fill(path, plan.seeds[path], [volume for volume in seeded if seeded[volume] == path])
+
+    async def _fill(self, path: str, seed: Seed, volumes: Sequence[str]) -> None:
+        """Create `path` from `seed` on the nodes that are reserved for the `volumes` in it."""
+        if seed.archive is None:
+            raise InvalidRequestError(f"the seed of {path} has no archive")
+        records = [self._replica.state.volumes[volume] for volume in volumes if volume in self._replica.state.volumes]
+        # A location with a fingerprint has had data, and the client's files must not pass for it.
+        nodes = {location.node for record in records for location in record.locations if not location.fingerprint}
+        if not records:
+            raise ConflictError(
+                f"no node can run the services that mount {path}, so its files have nowhere to go; nothing was changed",
+                hint="see why with `orca plan`",
+            )
+        for node in sorted(nodes):
+            await self._seed(node, SeedRequest(root=self._root, path=path, archive=seed.archive))
 
     def preview(self, plan: StoragePlan) -> ClusterState:
         """Return a scratch state in which `plan` is reserved, with the fingerprints that its paths have now."""

@@ -1,6 +1,6 @@
 """Choose nodes for the bind mounts of a deploy, and check what it does to existing data. Never blocks."""
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
 import msgspec
 from msgspec.structs import replace
@@ -11,6 +11,7 @@ from consensus.scheduler.placement.service_groups import Group, find_groups
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import Reservation
 from consensus.state.host_ties import home_of
+from consensus.state.volume_groups import is_inside
 from consensus.state.volume_queries import data_nodes, describe_losses
 from consensus.state.volume_sharing import Sharing, sharing_of
 from node.app_data.volumes.bind_path_inspection import Findings
@@ -27,6 +28,7 @@ from orca.errors import ConflictError
 from orca.model.allocation import DesiredStatus
 from orca.model.ids import NodeId, display_name
 from orca.model.job_derivation import is_run
+from orca.model.sources.directories import Seed
 from orca.model.spec import MountKind, MountSpec, ServiceSpec, template_of
 from orca.model.storage import (
     Volume,
@@ -42,7 +44,8 @@ from orca.model.storage import (
 class StoragePlan(msgspec.Struct, frozen=True, kw_only=True):
     """The specs to store, the reservations to commit first, and warnings for the user.
 
-    `missing` describes external volumes that do not exist, which fails a deploy but not a plan.
+    `missing` describes external volumes that do not exist, which fails a deploy but not a plan. `seeds` are those of
+    the deploy.
     """
 
     specs: tuple[ServiceSpec, ...]
@@ -50,6 +53,7 @@ class StoragePlan(msgspec.Struct, frozen=True, kw_only=True):
     warnings: tuple[str, ...] = ()
     missing: tuple[str, ...] = ()
     findings: Findings = {}
+    seeds: Mapping[str, Seed] = {}
 
 
 def bind_paths(specs: Iterable[ServiceSpec]) -> list[str]:
@@ -58,12 +62,20 @@ def bind_paths(specs: Iterable[ServiceSpec]) -> list[str]:
 
 
 def plan_storage(
-    state: ClusterState, fleet: NodeTable, specs: Sequence[ServiceSpec], findings: Findings, here: NodeId
+    state: ClusterState,
+    fleet: NodeTable,
+    specs: Sequence[ServiceSpec],
+    findings: Findings,
+    here: NodeId,
+    seeded: Collection[str] = (),
 ) -> StoragePlan:
-    """Plan a deploy that node `here` received. Raises ConflictError if it would cut a service off from its data."""
+    """Plan a deploy that node `here` received. Raises ConflictError if it would cut a service off from its data.
+
+    The paths in `seeded` are about to get the client's files.
+    """
     corrected = [without_false_sharing(state, _normalize(spec, findings)) for spec in specs]
     specs = tuple(spec for spec, _ in corrected)
-    binds = _BindPlacement(state, fleet, findings, here)
+    binds = _BindPlacement(state, fleet, findings, here, seeded)
     after: dict[str, list[ServiceSpec]] = {spec.project: [] for spec in specs}
     deployed = [record.spec for record in state.service_table.of_projects(*after) if not is_run(record.spec)]
     for spec in (*deployed, *specs):
@@ -135,7 +147,10 @@ def _replicas_max(spec: ServiceSpec) -> int:
 class _BindPlacement:
     """Assigns each bind mount to the nodes that have its files, or to one node that creates it."""
 
-    def __init__(self, state: ClusterState, fleet: NodeTable, findings: Findings, here: NodeId) -> None:
+    def __init__(
+        self, state: ClusterState, fleet: NodeTable, findings: Findings, here: NodeId, seeded: Collection[str]
+    ) -> None:
+        self._seeded = seeded
         self._state = state
         self._fleet = fleet
         self._findings = findings
@@ -223,6 +238,8 @@ class _BindPlacement:
         return nodes
 
     def _create(self, spec: ServiceSpec, volume: Volume, allowed: list[NodeId]) -> list[NodeId]:
+        if any(is_inside(volume.path, path) for path in self._seeded):
+            return allowed if spec.is_global else allowed[:1]
         if volume.mount.must_exist or not allowed:
             return [] if volume.mount.read_only else allowed[:1]
         name, target = display_name(spec.id), volume.mount.target

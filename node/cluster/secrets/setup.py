@@ -10,6 +10,7 @@ from node.cluster.secrets.credential_keys import CredentialKeys
 from node.cluster.secrets.key_rotation import ExposedKeyRotator, KeyRotation
 from node.cluster.secrets.own_secret_migration import OwnSecretMigration
 from node.cluster.secrets.peer_rpc import SecretSharing
+from node.cluster.secrets.project_variables import VariableStore
 from node.cluster.secrets.resolver import SecretValues
 from node.cluster.secrets.spec_credentials import SpecCredentials
 from node.cluster.secrets.spec_encryption import SpecEncryption
@@ -61,4 +62,5 @@ class Secrets:
         self.values: SecretValues = SecretValues(lambda: replica.state, data_keys, self.sharing, self.credentials)
         rotation = KeyRotation(replica, data_keys, clock, ids)
         self.control = SecretControl(replica, data_keys, clock, rotation, sealers=sealers)
+        self.variables = VariableStore(proposer, data_keys)
         self.keeper = ExposedKeyRotator(data_keys.node, replica, rotation, clock, others=others)

@@ -2,7 +2,7 @@
 
 import contextlib
 import re
-from collections.abc import AsyncGenerator, AsyncIterator, Callable
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping
 from contextlib import aclosing
 from dataclasses import dataclass
 from functools import partial
@@ -29,7 +29,8 @@ from node.api.routing import (
     route,
 )
 from node.api.streaming_responses import NDJSON, error_line, lines_response
-from node.cluster.endpoints.secrets import check_secrets
+from node.cluster.endpoints.secrets import check_secrets, forward_to_member
+from node.cluster.secrets import SecretControl
 from node.services.endpoints.build_request import BUILD_MEDIA_TYPES, read_build_request
 from node.services.hidden_settings import HiddenSettings
 from node.services.host_access_policy import check_confined
@@ -37,6 +38,7 @@ from node.services.operations import ServiceOperations
 from node.services.previews.data import RemotePlan
 from node.workloads.endpoints.registries import RegistryEndpoints
 from node.workloads.images.deploy_pinning import Deployer
+from orca.client.api import NodeClient
 from orca.client.restores import PLAN_TIMEOUT_S, RestoreClient
 from orca.errors import (
     ConflictError,
@@ -57,6 +59,7 @@ from orca.model.deploy_ticket import TicketReply
 from orca.model.ids import BlobDigest, NodeId, ProjectName, display_name
 from orca.model.plan_view import PlanReply
 from orca.model.restore import RestorePlan, RestoreRequest
+from orca.model.sources.variables import ProjectVariables, SetVariablesRequest
 from orca.model.spec import blobs_of
 
 if TYPE_CHECKING:
@@ -78,6 +81,7 @@ class DeployEndpoints:
     registries: RegistryEndpoints
     hidden: HiddenSettings
     repository_reader: Callable[[], NodeId | None]
+    secrets: SecretControl
 
     @_route(
         "POST",
@@ -109,7 +113,18 @@ class DeployEndpoints:
             if not self.operations.has_blob(digest):
                 await self.operations.put_blob(digest, _Once(content))
         deployer = Deployer(deployer_projects(call.caller, request), partial(self.registries.store_login, call))
-        return await self.operations.deploy(request, by=call.author, deployer=deployer, remote=self._remote(call))
+        if not request.variables or not self.secrets.sealers():
+            return await self.operations.deploy(request, by=call.author, deployer=deployer, remote=self._remote(call))
+
+        # A worker cannot encrypt the variables, so a member stores them once the deploy is accepted.
+        plain = msgspec.structs.replace(request, variables={})
+        reply = await self.operations.deploy(plain, by=call.author, deployer=deployer, remote=self._remote(call))
+        try:
+            await forward_to_member(call, self.secrets, partial(_store_variables, request.variables))
+        except OrcaError as error:
+            warning = f"the variables were not stored, so deploy again before the next push: {error.message}"
+            return msgspec.structs.replace(reply, warnings=(*reply.warnings, warning))
+        return reply
 
     @_route(
         "POST",
@@ -154,6 +169,8 @@ class DeployEndpoints:
             for spec in confined.specs:
                 check_confined(caller, spec)
         check_secrets(caller, request.secrets)
+        if others := request.variables.keys() - {spec.project for spec in request.specs}:
+            raise InvalidRequestError(f"`variables` names project {min(others)[:80]!r}, which has no spec here")
         return complete
 
     def _remote(self, call: Call[Any, Any]) -> RemotePlan | None:
@@ -220,6 +237,12 @@ class DeployEndpoints:
             aclosing(_build_lines(lines, order.tag)) as pieces,
         ):
             yield pieces
+
+
+async def _store_variables(wanted: Mapping[ProjectName, ProjectVariables], member: NodeClient) -> None:
+    for project, variables in wanted.items():
+        if (await member.about_sources.variables(project)).variables != variables:
+            await member.about_sources.set_variables(project, SetVariablesRequest(variables=variables))
 
 
 def deployer_projects(caller: Caller, request: DeployRequest) -> tuple[ProjectName, ...]:

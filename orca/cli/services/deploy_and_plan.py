@@ -7,9 +7,10 @@ import asyncclick as click
 
 from orca.cli.arguments.time_option import Duration, PointInTime
 from orca.cli.parser_and_dispatch import Session, argument, option, subcommand
-from orca.cli.services.lifecycle import run_change, undone_release_option, wait_options
+from orca.cli.services.lifecycle import run_change, wait_options
 
 if TYPE_CHECKING:
+    from orca.cli.output.console import Console
     from orca.cli.services.service_files import LoadedInput
     from orca.client import NodeClient
     from orca.commands.change_outcome import ChangeOutcome
@@ -125,29 +126,49 @@ def _rehearsal_request(values: dict[str, Any]) -> "RehearsalRequest | None":
     return request
 
 
-async def _load(client: "NodeClient", session: Session, values: dict[str, Any], *, prune: bool) -> "LoadedInput":
+async def _confirm_upload(console: "Console", question: str) -> None:
+    from orca.cli.confirmation import can_ask, confirm_in_thread
+    from orca.errors import InvalidRequestError
+
+    if not can_ask(console):
+        raise InvalidRequestError(question, hint="nothing was changed; add --yes to send them")
+    await confirm_in_thread(console, question)
+
+
+async def _load(
+    client: "NodeClient", session: Session, values: dict[str, Any], *, prune: bool, is_plan: bool = False
+) -> "LoadedInput":
     """Load the files named on the command line."""
+    from pathlib import Path
+
     import msgspec
     import trio
 
     from orca.cli.services.deploy_input import load_for_cluster
     from orca.cli.services.service_files import FileOptions, read_environment
     from orca.commands.deploy_docker_credentials import with_docker_logins
+    from orca.commands.project_directories import Upload
     from orca.model.ids import ProjectName
     from orca.specs.file_loader import ComposeOptions
 
     environment = await trio.to_thread.run_sync(
         read_environment, values["env_files"], session.console.environ, abandon_on_cancel=True
     )
+    env_files = tuple(map(Path, values["env_files"]))
     options = FileOptions(
         project=ProjectName(values["project"]) if values["project"] else None,
         profiles=frozenset(values["profiles"]),
         environment=environment,
+        shell=dict(session.console.environ),
         prune=prune,
         compose_files=tuple(values["compose_files"]),
-        compose=ComposeOptions(name=values["project_name"], has_env_files=bool(values["env_files"])),
+        compose=ComposeOptions(name=values["project_name"], has_env_files=bool(env_files), env_files=env_files),
     )
-    loaded = await load_for_cluster(client, values["paths"] or (() if options.compose_files else (".",)), options)
+    confirm = None if values.get("is_sure") else partial(_confirm_upload, session.console)
+    upload = Upload(is_plan=is_plan, is_preview=values["data_from"] is not None, confirm=confirm)
+    paths = values["paths"] or (() if options.compose_files else (".",))
+    # An adoption takes over the very directories that Compose has.
+    loaded = await load_for_cluster(client, paths, options, None if values.get("adopt") else upload)
     return msgspec.structs.replace(loaded, given=await with_docker_logins(loaded.given))
 
 
@@ -172,7 +193,9 @@ async def _load(client: "NodeClient", session: Session, values: dict[str, Any], 
         metavar="ID",
         help="Deploy under a lock held with orca lock acquire.",
     ),
-    undone_release_option(),
+    option(
+        "--yes", "-y", "is_sure", is_flag=True, help="Do not ask about a large upload, or code that a restore undid."
+    ),
     *wait_options(),
     more=_FILES
     + "\n\nImages with a build section are built first. The command waits until every replica is healthy. If one "
@@ -204,7 +227,7 @@ async def deploy_command(
 
     takes_lock, preview = values.pop("takes_lock"), _preview_request(values)
     rehearsal = _rehearsal_request(values)
-    asks = not values.pop("is_sure") and can_ask(session.console)
+    asks = not values["is_sure"] and can_ask(session.console)
     if takes_lock and (lock or is_detached):
         other = session.spelling("--lock-id") if lock else "--detach"
         raise InvalidRequestError(f"--lock and {other} are mutually exclusive")
@@ -260,7 +283,7 @@ async def plan_command(session: Session, prune: bool, has_exit_code: bool, **val
 
     view = ProgressView(session.console)
     async with session.client() as client:
-        loaded = await _load(client, session, values, prune=prune)
+        loaded = await _load(client, session, values, prune=prune, is_plan=True)
         given = await with_compose_warnings(client, loaded.projects, loaded.given, is_plan=True)
         reply = await plan_services(client, given, view, prune=prune, copy=_preview_request(values))
     if session.console.as_json:

@@ -14,10 +14,11 @@ from orca.commands.build_context import local_paths
 from orca.commands.compose_adoption import with_compose_warnings
 from orca.commands.deploy import DeployInput, DeployOptions, deploy_services
 from orca.commands.progress import BuildStarted, Progress, Report
+from orca.commands.project_directories import Upload
 from orca.errors import InvalidRequestError
 from orca.model.ids import ProjectName, display_name
 from orca.model.spec import MountKind
-from orca.specs.file_loader import check_inside
+from orca.specs.file_loader import ComposeOptions, check_inside
 
 if TYPE_CHECKING:
     from orca.client import NodeClient
@@ -44,12 +45,12 @@ def check_services(given: DeployInput, project: ProjectName, tree: Path) -> None
                 raise InvalidRequestError(
                     f"{display_name(spec.id)} mounts {Path(mount.source).relative_to(tree)} from the repository, "
                     "which is deleted after the push",
-                    hint="use a named volume for data, or mount it with `:ro` to ship up to 16 MiB with the revision",
+                    hint="a read-only mount ships up to 16 MiB of the commit; give others an absolute path",
                 )
 
 
 async def deploy_tree(session: Session, project: ProjectName, tree: Path, options: DeployOptions) -> int:
-    """Deploy `tree`, the working directory, and return the exit code."""
+    """Deploy the working directory, which is in `tree`, and return the exit code."""
 
     async def change(client: "NodeClient", report: Report) -> "ChangeOutcome":
         def tell(news: Progress) -> None:
@@ -57,9 +58,8 @@ async def deploy_tree(session: Session, project: ProjectName, tree: Path, option
                 news = msgspec.structs.replace(news, context=os.path.relpath(news.context, tree))
             report(news)
 
-        loaded = await load_for_cluster(
-            client, (".",), FileOptions(project=project, is_foreign=True, prune=options.prune)
-        )
+        files = FileOptions(project=project, is_foreign=True, prune=options.prune, compose=ComposeOptions(fence=tree))
+        loaded = await load_for_cluster(client, (".",), files, Upload())
         given = await with_compose_warnings(client, loaded.projects, loaded.given)
         check_services(given, project, tree)
         return await deploy_services(client, given, tell, options)

@@ -1,14 +1,17 @@
 """Load service files in the context of what the cluster already runs."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from functools import partial
 from pathlib import Path
 
 import trio
 from msgspec.structs import replace
 
-from orca.cli.services.service_files import FileOptions, LoadedInput, load_input
+from orca.cli.services.deploy_variables import StoredVariables, committed_text
+from orca.cli.services.service_files import FileOptions, LoadedInput, fence_of, load_input
+from orca.cli.services.unstored_variables import check_nothing_is_reset
 from orca.client import NodeClient
+from orca.commands.project_directories import Upload, with_project_directories
 from orca.errors import ConflictError, InvalidSpecError, OrcaError
 from orca.model.ids import ProjectName, ServiceId, display_name, split_service_id
 from orca.model.storage import volumes_of
@@ -21,15 +24,39 @@ from orca.specs.unread_files import read_service_names
 _in_thread = partial(trio.to_thread.run_sync, abandon_on_cancel=True)
 
 
-async def load_for_cluster(client: NodeClient, paths: Sequence[str], options: FileOptions) -> LoadedInput:
-    """Load service files, and decide which deployed services `options.prune` must keep."""
+async def load_for_cluster(
+    client: NodeClient, paths: Sequence[str], options: FileOptions, upload: Upload | None = None
+) -> LoadedInput:
+    """Load service files with the variables and the directories that their projects have.
+
+    Without `upload`, relative binds keep their local paths.
+    """
+    stored = StoredVariables(client)
+    options = replace(options, compose=replace(options.compose, stored_of=stored.of, committed_text=committed_text))
     loaded = await _load_as_deployed(client, paths, options)
+    given = stored.complete(loaded)
+    if upload is not None:
+        service_files = () if options.is_foreign else loaded.service_files
+        given = await with_project_directories(client, given, loaded.binds, service_files, upload)
+
+    async def load_with(variables: Mapping[str, str]) -> LoadedInput:
+        return await _load(client, paths, replace(options, environment={**options.environment, **variables}))
+
+    if options.is_foreign and options.project is not None:
+        from_git = stored.replies[options.project].from_git
+        await check_nothing_is_reset(client, options.project, from_git, loaded, given.specs, load_with)
+    return await _with_kept_services(client, replace(loaded, given=given), options, fence_of(paths, options))
+
+
+async def _with_kept_services(
+    client: NodeClient, loaded: LoadedInput, options: FileOptions, fence: Path | None
+) -> LoadedInput:
+    """Decide which deployed services `options.prune` must keep."""
     if not options.prune or not (loaded.unread or loaded.disabled):
         return loaded
     given = loaded.given
     projects, named = {one.project for one in given.specs}, {one.id for one in given.specs}
     others = [one.id for one in (await client.services()).services if one.project in projects and one.id not in named]
-    fence = Path(paths[0]) if options.is_foreign else None
     reasons = await _in_thread(_reasons_to_keep, others, loaded, options, fence) if others else {}
     warnings = (
         f"{display_name(one)} is not pruned: {reason}; to remove it, run `orca rm {display_name(one)}`"

@@ -1,7 +1,7 @@
 """`orca secrets`: manage secrets. Values are read from a file, pipe or prompt and are never printed."""
 
 import sys
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from orca.cli.arguments.name_completion import complete_secret
 from orca.cli.command_group import CommandGroup
@@ -9,12 +9,17 @@ from orca.cli.parser_and_dispatch import Session, argument, option
 
 if TYPE_CHECKING:
     from orca.cli.output.console import Console
+    from orca.client import NodeClient
     from orca.model.ids import SecretId
     from orca.model.secret_view import SecretsChangeReply, SecretsReply
 
 _SCOPE: Final = (
     option("--project", metavar="NAME", help="Project for unqualified names (default: default)."),
     option("--cluster", "for_cluster", is_flag=True, help="Use cluster-wide secrets, available to every project."),
+)
+_STORED: Final = (
+    option("--env", "is_variable", is_flag=True, help="Change the project's stored variables instead of secrets."),
+    option("--env-file", metavar="PATH", help="Change its stored copy of this env file, such as web.env."),
 )
 
 secrets_command = CommandGroup(
@@ -23,7 +28,9 @@ secrets_command = CommandGroup(
     ignored=("--project", "--cluster", "--file"),
     more=(
         'NAME is a name or PROJECT/NAME. Use a secret as "${secrets.NAME}" in env, or mount it with '
-        'files."/run/secrets/x" = { secret = "NAME" }. Changing a secret replaces the replicas that use it.'
+        'files."/run/secrets/x" = { secret = "NAME" }. Changing a secret replaces the replicas that use it.\n\n'
+        "A project also stores the .env and env files of its last deploy, for a push or a checkout that lacks them. "
+        "A change with --env or --env-file takes effect at the next deploy."
     ),
 )
 
@@ -35,23 +42,37 @@ secrets_command = CommandGroup(
     examples=["orca secrets ls --project shop"],
 )
 async def _ls(session: Session, project: str | None, for_cluster: bool) -> None:
-    """List secrets and the services that use them, without values."""
+    """List secrets and the services that use them, without values.
+
+    With --project, also list its stored variables.
+    """
+    from orca.cli.services.variable_commands import show_variables, with_variables
     from orca.model.ids import ProjectName
 
     _check_scope(project, for_cluster)
     async with session.client() as client:
         reply = await client.secrets(None if project is None else ProjectName(project))
-    _show_list(reply, session.console, only_cluster=for_cluster)
+        listing = None if project is None else await with_variables(client, ProjectName(project), reply)
+    _show_list(listing or reply, session.console, only_cluster=for_cluster)
+    if listing is not None:
+        show_variables(listing, session.console)
 
 
 @secrets_command.subcommand(
     "set",
     argument("name", shell_complete=complete_secret),
     *_SCOPE,
+    *_STORED,
     option("--file", metavar="FILE", help="Read the value from this file, unmodified."),
-    examples=["orca secrets set shop/db_password", "orca secrets set tls_key --project shop --file key.pem"],
+    examples=[
+        "orca secrets set shop/db_password",
+        "orca secrets set tls_key --project shop --file key.pem",
+        "orca secrets set shop/SECRET_KEY --env",
+    ],
 )
-async def _set(session: Session, name: str, project: str | None, for_cluster: bool, file: str | None) -> None:
+async def _set(
+    session: Session, name: str, project: str | None, for_cluster: bool, file: str | None, **stored: Any
+) -> None:
     """Create or change a secret.
 
     The value is read from --file, standard input or a hidden prompt. One trailing newline is removed, except with
@@ -62,13 +83,17 @@ async def _set(session: Session, name: str, project: str | None, for_cluster: bo
     _check_scope(project, for_cluster)
     async with session.client() as client:
         value = await trio.to_thread.run_sync(_value, name, file)
-        _show_change(await client.set_secrets({_id(name, project, for_cluster): value}), session.console)
+        await _store(client, {_id(name, project, for_cluster): value}, session.console, **stored)
 
 
 @secrets_command.subcommand(
-    "import", argument("path", metavar="FILE"), *_SCOPE, examples=["orca secrets import .env --project shop"]
+    "import",
+    argument("path", metavar="FILE"),
+    *_SCOPE,
+    *_STORED,
+    examples=["orca secrets import .env --project shop", "orca secrets import .env --env --project shop"],
 )
-async def _import(session: Session, path: str, project: str | None, for_cluster: bool) -> None:
+async def _import(session: Session, path: str, project: str | None, for_cluster: bool, **stored: Any) -> None:
     """Set a secret for each variable of a .env file.
 
     Warns about every value that is not stored as written.
@@ -83,11 +108,26 @@ async def _import(session: Session, path: str, project: str | None, for_cluster:
         for warning in warnings:
             session.console.problem(f"warning: {warning}", "yellow")
         values = {_id(name, project, for_cluster): value for name, value in found.items()}
-        _show_change(await client.set_secrets(values), session.console)
+        await _store(client, values, session.console, **stored)
 
 
-def _removal_question(names: tuple[str, ...], project: str | None, for_cluster: bool) -> str:
+async def _store(
+    client: "NodeClient", values: dict["SecretId", bytes], console: "Console", is_variable: bool, env_file: str | None
+) -> None:
+    from orca.cli.services.variable_commands import change_variables
+
+    if is_variable or env_file is not None:
+        await change_variables(client, values, env_file, console)
+    else:
+        _show_change(await client.set_secrets(values), console)
+
+
+def _removal_question(
+    names: tuple[str, ...], project: str | None, for_cluster: bool, is_variable: bool, env_file: str | None
+) -> str:
     secrets = ", ".join(_id(name, project, for_cluster).removeprefix("/") for name in names)
+    if is_variable or env_file is not None:
+        return f"Delete the stored variable {secrets}?"
     return f"Delete the cluster-wide secret {secrets}?" if for_cluster else f"Delete secret {secrets}?"
 
 
@@ -95,13 +135,27 @@ def _removal_question(names: tuple[str, ...], project: str | None, for_cluster: 
     "rm",
     argument("names", nargs=-1, required=True, metavar="NAME...", shell_complete=complete_secret),
     *_SCOPE,
+    *_STORED,
     confirm=_removal_question,
     examples=["orca secrets rm shop/db_password"],
 )
-async def _rm(session: Session, names: tuple[str, ...], project: str | None, for_cluster: bool) -> None:
+async def _rm(
+    session: Session,
+    names: tuple[str, ...],
+    project: str | None,
+    for_cluster: bool,
+    is_variable: bool,
+    env_file: str | None,
+) -> None:
     """Delete secrets that no service uses."""
+    from orca.cli.services.variable_commands import change_variables
+
     _check_scope(project, for_cluster)
     async with session.client() as client:
+        if is_variable or env_file is not None:
+            removals = dict.fromkeys(_id(name, project, for_cluster) for name in names)
+            await change_variables(client, removals, env_file, session.console)
+            return
         for name in names:
             _show_change(await client.remove_secret(_id(name, project, for_cluster)), session.console, "removed")
 

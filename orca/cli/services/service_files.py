@@ -16,6 +16,8 @@ from orca.model.spec import ServiceSpec
 from orca.specs.compose_project_name import ProjectNames
 from orca.specs.error_collector import is_over_budget
 from orca.specs.file_loader import ComposeOptions, is_override_of, load_path, read_bounded, read_env_files
+from orca.specs.relative_binds import RelativeBind
+from orca.specs.stored_variables import VariableSources
 from orca.specs.text_loader import LoadedFile, load_text
 from orca.specs.unread_files import find_unread_files
 
@@ -29,11 +31,13 @@ class FileOptions(msgspec.Struct, frozen=True, kw_only=True):
 
     `is_foreign` marks untrusted files, which may not refer to anything outside their directory. `compose_files` are
     merged into one project, like those of `docker compose -f`. With `prune`, they cannot rely on deployed services.
+    With `compose.env_files`, `environment` includes their values, and `shell` is the part without them.
     """
 
     project: ProjectName | None = None
     profiles: frozenset[str] = frozenset()
     environment: dict[str, str] = {}
+    shell: dict[str, str] = {}
     is_foreign: bool = False
     prune: bool = False
     compose_files: tuple[str, ...] = ()
@@ -41,12 +45,18 @@ class FileOptions(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class LoadedInput(msgspec.Struct, frozen=True, kw_only=True):
-    """What to deploy, the Compose projects among it, and the files and services that were passed over."""
+    """What to deploy, the Compose projects among it, and the files and services that were passed over.
+
+    `binds` are the mounts with relative paths, and `service_files` the absolute paths of the files that have them.
+    """
 
     given: DeployInput
     projects: tuple[ProjectNames, ...]
     unread: tuple[Path, ...] = ()
     disabled: frozenset[ServiceId] = frozenset()
+    binds: tuple[RelativeBind, ...] = ()
+    service_files: tuple[str, ...] = ()
+    variables: tuple[tuple[ProjectName, VariableSources], ...] = ()
 
 
 def read_environment(env_files: Sequence[str], environ: Mapping[str, str]) -> dict[str, str]:
@@ -90,6 +100,16 @@ def load_input(paths: Sequence[str], options: FileOptions, existing: Sequence[Se
     if problems:
         count = f"{len(problems)} problem{'' if len(problems) == 1 else 's'}"
         raise InvalidSpecError(f"{count} in the service files; nothing was changed", problems=problems)
+    return _combine(loaded, checkout=fence_of(paths, options))
+
+
+def fence_of(paths: Sequence[str], options: FileOptions) -> Path | None:
+    """Return the directory that untrusted files may not lead out of; None for trusted ones."""
+    return (options.compose.fence or Path(paths[0])) if options.is_foreign else None
+
+
+def _combine(loaded: Mapping[tuple[str, ...], LoadedFile], *, checkout: Path | None) -> LoadedInput:
+    """Make one deploy of the `loaded` groups of files."""
     given = join_inputs(
         [
             DeployInput(
@@ -103,18 +123,21 @@ def load_input(paths: Sequence[str], options: FileOptions, existing: Sequence[Se
         ]
     )
     read = [path for one in loaded.values() for path in (*one.documents, *one.sources)]
-    unread = {files: find_unread_files(Path(files[0]), read) for files in groups if files != ("-",)}
+    unread = {files: find_unread_files(Path(files[0]), read) for files in loaded if files != ("-",)}
     warnings = _warnings([each for one in loaded.values() for each in one.ignored])
     for files, found in unread.items():
-        warnings += _unread_warning(Path(files[0]), loaded[files], found, is_pushed=options.is_foreign)
+        warnings += _unread_warning(Path(files[0]), loaded[files], found, is_pushed=checkout is not None)
     given = msgspec.structs.replace(given, warnings=warnings)
     binds = [bind for one in loaded.values() for bind in one.relative_binds]
     check_sources(given.specs, [path for one in loaded.values() for path in one.sources])
     return LoadedInput(
-        given=ship_config(given, binds, checkout=Path(paths[0]) if options.is_foreign else None),
+        given=ship_config(given, binds, checkout=checkout),
         projects=tuple(dict.fromkeys(one.names for one in loaded.values() if one.names is not None)),
         unread=tuple(dict.fromkeys(file for found in unread.values() for file in found)),
         disabled=frozenset(service for one in loaded.values() for service in one.disabled),
+        binds=tuple(binds),
+        service_files=tuple(os.path.realpath(one.documents[0] if one.documents else ".") for one in loaded.values()),
+        variables=tuple((one.names.project, one.variables) for one in loaded.values() if one.names and one.variables),
     )
 
 
@@ -158,7 +181,7 @@ def _load(files: tuple[str, ...], stdin: bytes, options: FileOptions, existing: 
         return load_path(
             Path(files[0]),
             project=options.project,
-            environment=options.environment,
+            environment=options.shell if options.compose.env_files else options.environment,
             profiles=options.profiles,
             existing=existing,
             is_foreign=options.is_foreign,

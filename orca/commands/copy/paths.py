@@ -2,17 +2,9 @@
 
 import posixpath
 
-import msgspec
-
 from orca.errors import InvalidRequestError, NotFoundError
 from orca.model.replica_path import ReplicaPathKind
-
-
-class Placement(msgspec.Struct, frozen=True):
-    """The source becomes `name` in `directory`. Without a name, its contents go into `directory` itself."""
-
-    directory: str
-    name: str
+from orca.tar_extraction import Placement
 
 
 def split_location(text: str) -> tuple[str, str]:

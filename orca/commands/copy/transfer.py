@@ -17,11 +17,11 @@ import trio
 
 from orca import safe_paths
 from orca.client.replica_files import ReplicaFileCalls
-from orca.commands.copy.extraction import extract
-from orca.commands.copy.paths import Placement, names_directory, place
+from orca.commands.copy.paths import names_directory, place
 from orca.errors import InvalidRequestError, NotFoundError
 from orca.model.ids import AllocationId
 from orca.model.replica_path import ReplicaPathKind
+from orca.tar_extraction import Placement, extract
 
 CHUNK_BYTES: Final = 256 * 1024
 _in_thread = partial(trio.to_thread.run_sync, abandon_on_cancel=True)

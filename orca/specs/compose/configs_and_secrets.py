@@ -10,6 +10,7 @@ from orca.model.spec import (
 from orca.specs.compose.top_level_declarations import Declared
 from orca.specs.error_collector import shown
 from orca.specs.field_short_syntax import read_mode
+from orca.specs.parse_tree import text_at
 from orca.specs.reader_types import Context
 from orca.specs.typed_cursor import Item, Section
 
@@ -67,11 +68,22 @@ def _secret_file(path: str, name: str, definition: Item, context: Context) -> Fi
         if external.is_table:  # the syntax of Compose file format 3.4 and older
             table = Section(external, ("name",), allows_extensions=True)
         return FileSpec(target=path, secret=table.read("name", Item.filled_text, name))
+    if name in context.files.sources.secrets and _is_absent(definition, context):
+        context.files.sources.borrowed_secrets.add(name)
+        return FileSpec(target=path, secret=name)
     content = _content(definition, context)
     if content is None:
         return None
     context.files.secrets[name] = content
     return FileSpec(target=path, secret=name)
+
+
+def _is_absent(definition: Item, context: Context) -> bool:
+    """Return whether the file or the variable that has the value of a secret is not here."""
+    if path := text_at(definition.node, "file"):
+        return context.files.load(definition, path, is_required=False, is_inline=False) is None
+    variable = text_at(definition.node, "environment")
+    return bool(variable) and variable not in context.environment
 
 
 def _external(definition: Item) -> Item | None:

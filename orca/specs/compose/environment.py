@@ -6,7 +6,7 @@ from collections.abc import Mapping, MutableMapping
 from typing import cast
 
 from orca.specs.compose.name_value_lists import read_pairs
-from orca.specs.env_file import EnvTextError, parse_env, parse_raw_env
+from orca.specs.env_file import EnvTextError, evaluate
 from orca.specs.error_collector import shown
 from orca.specs.reader_types import Context, note_origins
 from orca.specs.text_decoding import SPEC_BYTES_MAX
@@ -31,6 +31,7 @@ def read_environment(section: Section, context: Context, origins: dict[str, Item
         else:
             path = item.filled_text()
         if path is not None:
+            context.files.sources.of_services.add(context.files.key_of(path))
             values = read_env_file(item, path, context, variables, found, is_required=is_required, is_raw=is_raw)
             origins |= {f"env.{name}": item for name in values}
             found |= values
@@ -54,6 +55,8 @@ def read_env_file(
     is_raw: bool = False,
 ) -> dict[str, str]:
     """Read the env file that `item` names. For `variables` and `earlier`, see `parse_env`."""
+    sources, key = context.files.sources, context.files.key_of(path)
+    is_required = is_required and key not in sources.stored.files
     content = context.files.load(item, path, is_required=is_required, is_inline=False)
     if content is not None and len(content) > SPEC_BYTES_MAX:
         item.refuse(f"file {shown(path)} is too large", "at most 1 MiB")
@@ -62,11 +65,8 @@ def read_env_file(
     unset: list[tuple[int, str]] = []
     try:
         text = (content or b"").decode("utf-8-sig")
-        values = (
-            parse_raw_env(text, budget)
-            if is_raw
-            else parse_env(text, variables, earlier=earlier, unset=unset, budget=budget)
-        )
+        lines = sources.read(key, None if content is None else text, budget, is_raw=is_raw)
+        values = evaluate(lines, variables, earlier, budget, unset)
     except UnicodeDecodeError:
         item.refuse(f"file {shown(path)} is not valid UTF-8", "UTF-8 text")
         return {}

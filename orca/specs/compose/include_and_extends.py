@@ -20,6 +20,7 @@ from orca.specs.error_collector import shown
 from orca.specs.interpolation import Interpolator
 from orca.specs.parse_tree import Node, as_list, as_table, size_of, text_at
 from orca.specs.reader_types import Context
+from orca.specs.stored_variables import WatchedVariables
 from orca.specs.text_decoding import SPEC_BYTES_MAX, decode_text
 from orca.specs.typed_cursor import Item, Section
 from orca.specs.yaml_parser import interpolate, parse_documents
@@ -128,7 +129,8 @@ class _Assembler:
         item.spend(steps=(len(variables) + len(scope.environment)) // 32)
         parsed = [self._parse(one, file) for one, file in zip(paths, files, strict=True)]
         documents = [document for file in parsed for document in file or ()]
-        found = self.merged(documents, _Scope(inner, {**variables, **scope.environment}, (*scope.trail, files[0])))
+        environment = WatchedVariables({**variables, **scope.environment}, self._context.files.sources.asked)
+        found = self.merged(documents, _Scope(inner, environment, (*scope.trail, files[0])))
         if found is None:
             return None
         self.included_settings += top_level_items(found, self._context.findings).items()

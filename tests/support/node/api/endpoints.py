@@ -26,6 +26,7 @@ from node.app_data.endpoints.compose_projects import ComposeProjectEndpoints
 from node.app_data.endpoints.switchover import SwitchoverEndpoints
 from node.app_data.endpoints.volume_backups import VolumeEndpoints
 from node.app_data.endpoints.volumes import VolumeAdminEndpoints
+from node.app_data.volumes.api_operations import StorageService
 from node.app_data.volumes.compose_adoption import ComposeAdoption
 from node.cluster.endpoints.api_tokens_and_audit import ApiTokenEndpoints
 from node.cluster.endpoints.join_tokens_and_ca import TrustEndpoints
@@ -35,6 +36,7 @@ from node.cluster.endpoints.quorum import QuorumEndpoints
 from node.cluster.endpoints.secrets import SecretEndpoints
 from node.cluster.endpoints.shared_domains import SharedDomainEndpoints
 from node.cluster.endpoints.sso import SsoEndpoints
+from node.cluster.secrets.project_variables import VariableStore
 from node.cluster.sso.operations import SingleSignOn
 from node.core.observed_state import ObservedTable
 from node.core.open_alerts import OpenAlerts
@@ -60,6 +62,7 @@ from node.services.endpoints.restores import RestoreEndpoints
 from node.services.endpoints.route_readiness import ReadinessEndpoints
 from node.services.endpoints.service_blobs import ServiceBlobEndpoints
 from node.services.endpoints.services import ServiceEndpoints
+from node.services.endpoints.sources import SourceEndpoints
 from node.services.endpoints.update_progress import UpdateProgressEndpoints
 from node.services.endpoints.watch import WatchEndpoints
 from node.services.endpoints.webhooks import WebhookEndpoints
@@ -100,9 +103,16 @@ async def no_files(spec):
     return []
 
 
+def no_directories(fake):
+    async def survey(_paths):
+        return {}
+
+    return StorageService("n-1", None, fake.admitted, survey, None, "/orca-projects")
+
+
 def service_endpoints(fake, registries, firing):
     services = ServiceEndpoints(fake, fake, fake.membership, firing)
-    deploys = DeployEndpoints(fake, registries, HiddenSettings(fake, fake), lambda: None)
+    deploys = DeployEndpoints(fake, registries, HiddenSettings(fake, fake), lambda: None, fake.secrets)
     cloner = ProjectCloner(fake.admitted.proposer, None, None)
     return (
         services,
@@ -112,6 +122,7 @@ def service_endpoints(fake, registries, firing):
         WatchEndpoints(fake, fake, fake.membership, firing),
         ReadinessEndpoints(fake, fake, fake.membership, fake, fake.apply_routes),
         NodeLossEndpoints(fake.predict_loss),
+        SourceEndpoints(VariableStore(fake.admitted.proposer, None), fake.secrets, no_directories(fake), fake),
         LockEndpoints(fake.locks),
         FollowedImageEndpoints(None, fake.admitted.proposer, fake),
         QuotaEndpoints(fake.quotas),

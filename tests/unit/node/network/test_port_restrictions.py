@@ -170,6 +170,7 @@ async def test_return_to_a_revision_is_refused_if_it_would_open_a_port(cluster, 
     revision = world.state.revision
 
     unused = "blobs blob_sharing blob_replication secrets encryption images storage egress engine_networks sources"
+    unused += " variables"
     reader = SimpleNamespace(catch_up=trio.lowlevel.checkpoint)
     services = ServiceOperations(
         world, world.proposer, reader, None, check_ports=check, node_claims=None, **dict.fromkeys(unused.split())

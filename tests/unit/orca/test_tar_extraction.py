@@ -6,9 +6,8 @@ import tarfile
 
 import pytest
 
-from orca.commands.copy.extraction import extract
-from orca.commands.copy.paths import Placement
 from orca.errors import InvalidRequestError
+from orca.tar_extraction import Placement, extract
 
 
 def unpack(directory, *entries):

@@ -14,12 +14,20 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import IO, Final
 
-from orca.commands.copy.paths import Placement
+import msgspec
+
 from orca.errors import InvalidRequestError
 from orca.safe_paths import Directory
 
 _DIRECTORY: Final = os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC
 _Parts = tuple[str, ...]
+
+
+class Placement(msgspec.Struct, frozen=True):
+    """The source becomes `name` in `directory`. Without a name, its contents go into `directory` itself."""
+
+    directory: str
+    name: str
 
 
 def extract(archive: IO[bytes], placement: Placement, *, has_root: bool, keeps_owner: bool) -> list[str]:
@@ -48,7 +56,7 @@ def extract(archive: IO[bytes], placement: Placement, *, has_root: bool, keeps_o
     except OSError as error:
         raise InvalidRequestError(f"cannot write {current}: {error.strerror or error}") from error
     except (tarfile.TarError, ValueError, OverflowError) as error:
-        raise InvalidRequestError(f"the replica sent an invalid archive: {error}") from error
+        raise InvalidRequestError(f"received an invalid archive: {error}") from error
 
 
 class _Extractor:

@@ -1,0 +1,161 @@
+"""Combine the env files of a checkout with those that its project has stored. No I/O.
+
+One rule applies to every env file. A checkout *owns* a file that git does not have in that form. It is read as in
+Compose, and what differs from the commit is stored. A file that is missing, or is exactly as committed, is read with
+the stored lines after it. A push and a webhook own no file.
+"""
+
+from collections import Counter
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+
+from orca.model.sources.variables import DEFAULT_FILE, Definition, ProjectVariables, literal
+from orca.specs.budget import Budget
+from orca.specs.env_file import Assignment, EnvTextError, read_assignments
+
+
+class WatchedVariables(Mapping[str, str]):
+    """Variables that add each name to `asked` when it is tested or read with `get`.
+
+    Indexing is not recorded, so that a copy of the whole environment does not count as a use of all of it.
+    """
+
+    def __init__(self, values: Mapping[str, str], asked: set[str]) -> None:
+        self._values = values
+        self._asked = asked
+
+    def __contains__(self, name: object) -> bool:
+        self._asked.add(str(name))
+        return name in self._values
+
+    def get(self, name: str, default: str | None = None) -> str | None:  # type: ignore[override]
+        """Return a value, and record its name."""
+        return self._values[name] if name in self else default
+
+    def __getitem__(self, name: str) -> str:
+        return self._values[name]
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._values)
+
+    def __len__(self) -> int:
+        return len(self._values)
+
+
+@dataclass
+class VariableSources:
+    """Where one load of a project takes its variables from, and what it has taken. Files are named by their key.
+
+    `secrets` are the project's stored secrets. `committed_text` returns a file as git has it; None if it does not.
+    `is_commit` means that every file is as committed.
+    """
+
+    stored: ProjectVariables = field(default_factory=ProjectVariables)
+    secrets: frozenset[str] = frozenset()
+    committed_text: Callable[[str], str | None] = lambda _key: None
+    is_commit: bool = False
+
+    asked: set[str] = field(default_factory=set)
+    """The variables that the files have looked up."""
+    shell: Mapping[str, str] = field(default_factory=dict)
+    inherited: Mapping[str, str] = field(default_factory=dict)
+    """The stored values from an earlier deploy's shell, if they apply."""
+    variable_files: tuple[str, ...] = (DEFAULT_FILE,)
+    owned: dict[str, tuple[Definition, ...]] = field(default_factory=dict)
+    not_owned: dict[str, set[str]] = field(default_factory=dict)
+    """The other env files that were looked for, each with the names that it defines without the stored lines."""
+    of_services: set[str] = field(default_factory=set)
+    """The env files that services name."""
+    borrowed_secrets: set[str] = field(default_factory=set)
+
+    def choose(self, variable_files: Sequence[str], shell: Mapping[str, str]) -> Mapping[str, str]:
+        """Record the files with the project's variables, once they are read. Return the values that override them."""
+        self.variable_files = tuple(variable_files)
+        self.shell = shell
+        if self.owned.keys().isdisjoint(variable_files):
+            self.inherited = self.stored.environment
+        return {**self.inherited, **shell}
+
+    def read(self, key: str, text: str | None, budget: Budget, *, is_raw: bool = False) -> list[Assignment]:
+        """Return the lines that apply for the file `key`. `text` is None if it is missing. Raises EnvTextError."""
+        lines = read_assignments(text or "", budget, is_raw=is_raw)
+        if text is not None and (own := self._own_lines(key, text, lines, is_raw=is_raw)) is not None:
+            self.owned[key] = own
+            return lines
+
+        self.not_owned[key] = {line.name for line in lines}
+        stored = self.stored.files.get(key, ())
+        removed = {one.name for one in stored if one.template is None}
+        kept = [line for line in lines if line.name not in removed]
+        return [*kept, *map(_assignment, stored)]
+
+    def _own_lines(
+        self, key: str, text: str, lines: Sequence[Assignment], *, is_raw: bool
+    ) -> tuple[Definition, ...] | None:
+        """Return the lines to store for a file that is here; None if it is as committed."""
+        committed_text = text if self.is_commit else self.committed_text(key)
+        if committed_text == text:
+            return None
+        local = tuple(map(_definition, lines))
+        if committed_text is None:
+            return local
+        try:
+            committed = tuple(map(_definition, read_assignments(committed_text, Budget(), is_raw=is_raw)))
+        except EnvTextError:
+            return local
+        if committed == local:
+            return None
+
+        # A line that git has too is left out, so that a later commit can change it. That is safe only if the line
+        # refers to no other, and no other has its name.
+        counts = Counter(one.name for one in (*local, *committed))
+        shared = {one for one in committed if counts[one.name] == 2 and "$" not in (one.template or "")}
+        removed = sorted(counts.keys() - {one.name for one in local})
+        changed = [one for one in local if one not in shared]
+        return (*changed, *(Definition(name=name, template=None) for name in removed))
+
+    def to_store(self) -> ProjectVariables:
+        """Return what the project keeps after this load. Files that another of its deploys reads are left alone."""
+        used = {name: self.shell[name] for name in sorted(self.asked) if name in self.shell}
+        return ProjectVariables(
+            environment={**self.inherited, **used},
+            files={**self.stored.files, **self.owned},
+            variable_files=self.variable_files,
+            is_complete=True,
+        )
+
+    def borrowed(self) -> list[str]:
+        """Name the stored files, variables and secrets that this load has used."""
+        files = [key for key in self.not_owned if self.stored.files.get(key)]
+        names = set(self.inherited)
+        for key in self.not_owned.keys() & self.variable_files:
+            names.update(one.name for one in self.stored.files.get(key, ()) if one.template is not None)
+        used = sorted((names & self.asked) - self.shell.keys())
+        return [*files, *used, *(f"secret {name}" for name in sorted(self.borrowed_secrets))]
+
+    def replaced(self) -> list[str]:
+        """Name the stored variables in use that the checkout's own files change or lack."""
+        before = _values(self.stored, self.stored.variable_files, self.stored.environment)
+        after = self.to_store()
+        now = _values(after, after.variable_files, after.environment)
+        names = {name for name in (before.keys() & self.asked) - self.shell.keys() if before[name] != now.get(name)}
+        for key in self.owned.keys() - self.variable_files:
+            own = _values(after, [key], {})
+            names.update(name for name, value in _values(self.stored, [key], {}).items() if own.get(name) != value)
+        return sorted(names)
+
+
+def _values(variables: ProjectVariables, keys: Sequence[str], environment: Mapping[str, str]) -> dict[str, str | None]:
+    """Return the templates of the files `keys`, with `environment` on top."""
+    templates = {one.name: one.template for key in keys for one in variables.files.get(key, ())}
+    return templates | {name: literal(value) for name, value in environment.items()}
+
+
+def _definition(line: Assignment) -> Definition:
+    if line.written is None:
+        return Definition(name=line.name, template=None)
+    return Definition(name=line.name, template=literal(line.template) if line.is_literal else line.template)
+
+
+def _assignment(definition: Definition) -> Assignment:
+    return Assignment(line=1, name=definition.name, written=definition.template, template=definition.template or "")

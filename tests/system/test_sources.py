@@ -1,0 +1,200 @@
+"""One project is deployed from a workstation, a second checkout, a push and a webhook, and stays the same."""
+
+import hashlib
+import hmac
+import json
+import stat
+
+import pytest
+
+from tests.process.daemon.git_host import git_host
+from tests.support.apps.neighbour import Neighbour
+from tests.support.hosts.cluster import running_cluster, wait_for
+from tests.support.hosts.engines import current_docker
+from tests.support.hosts.network import entered
+from tests.support.hosts.total_loss import destroy_and_restore
+from tests.support.http_client import request
+from tests.support.images import WEB_IMAGE
+from tests.support.s3_server import CREDENTIALS, running_s3
+
+pytestmark = pytest.mark.steps
+DOMAIN = "shop.test"
+WEB = "shop/web"
+FILES = {
+    "compose.yaml": f"""\
+name: shop
+x-orca: {{failover: true}}
+services:
+  web:
+    build: .
+    environment:
+      SECRET_KEY: ${{SECRET_KEY}}
+      ADMIN_PASSWORD: ${{ADMIN_PASSWORD:-admin}}
+    volumes: ["./config:/etc/app", "./data:/data"]
+    expose: ["80"]
+    stop_grace_period: 1s
+    x-orca: {{domain: {DOMAIN}}}
+""",
+    "Dockerfile": f'FROM {WEB_IMAGE}\nCOPY www /www\nCMD ["sh", "-ec", ". /etc/app/app.conf; httpd -f -p $PORT -h /www"]\n',
+    "www/cgi-bin/add": '#!/bin/sh\necho "$QUERY_STRING" >>/data/rows\nprintf "Content-Type: text/plain\\r\\n\\r\\nsaved"\n',
+    "www/cgi-bin/show": """\
+#!/bin/sh
+printf 'Content-Type: text/plain\\r\\n\\r\\n'
+echo "$SECRET_KEY $ADMIN_PASSWORD" $(cat /data/rows)
+""",
+    "config/app.conf": "PORT=80\n",
+    ".gitignore": ".env\ndata\n",
+    ".env": "SECRET_KEY=made-up-key-123\nADMIN_PASSWORD=made-up-word-456\n",
+    "data/rows": "first\n",
+}
+
+
+class Shop:
+    """The project's checkouts on the workstation, and what its site must show."""
+
+    def __init__(self, cluster):
+        self.cluster = cluster
+        self.laptop = cluster.workstation
+        self.rows = ["first"]
+        self.hook = None
+        for name, text in FILES.items():
+            file = self.laptop.path(f"ann/{name}")
+            file.parent.mkdir(parents=True, exist_ok=True)
+            file.write_text(text)
+            file.chmod(0o755 if text.startswith("#!") else 0o644)
+        self.laptop.path("ann/data/rows").chmod(0o600)
+        self.shell("cd ann; git init -q -b main; git add .; git commit -qm 'Open the shop'")
+        self.shell("umask 002; git clone -q ann bob")
+
+    def shell(self, script):
+        done = self.laptop.run("sh", "-ec", script).good()
+        return done.out + done.err
+
+    def deploy(self, checkout, *options):
+        done = self.laptop.orca("deploy", checkout, *options).good()
+        return done.out + done.err
+
+    def notify(self):
+        """Announce a new commit as a git host does, and wait until the webhook has deployed it."""
+        commit = self.shell("cd ann; git commit -q --allow-empty -m 'Change nothing'; git rev-parse HEAD").strip()
+        body = json.dumps({"ref": "refs/heads/main"}).encode()
+        signature = hmac.new(self.hook["secret"].encode(), body, hashlib.sha256).hexdigest()
+        headers = {"host": DOMAIN, "x-github-event": "push", "x-hub-signature-256": f"sha256={signature}"}
+        host, path = self.cluster.live[0], self.hook["webhook"]["address"].removeprefix(f"https://{DOMAIN}")
+        response = request(self.cluster.client, "POST", f"http://{host.address}{path}", headers=headers, body=body)
+        assert response.status == 202, response
+        wait_for(lambda: host.ask("/v1/webhooks")["webhooks"][0]["commit"] == commit, "the webhook has deployed")
+
+    def write(self):
+        row = f"row{len(self.rows)}"
+        response = self.cluster.request(self.cluster.live[0], DOMAIN, f"/cgi-bin/add?{row}", "POST")
+        assert response.text == "saved", response
+        self.rows.append(row)
+
+    def check(self):
+        def page():
+            response = self.cluster.request(self.cluster.live[0], DOMAIN, "/cgi-bin/show")
+            return response.status == 200 and response
+
+        shown = wait_for(page, "the shop responds").text.split()
+        assert shown == ["made-up-key-123", "made-up-word-456", *self.rows]
+
+    def deploy_from_everywhere(self):
+        """Assert that no source replaces the replica or makes a revision, and that each keeps the data."""
+        (replica,) = self.cluster.ready_replicas(WEB)
+        before = self.cluster.service(WEB)["revision"], replica.container["Id"]
+        sources = {
+            "the workstation": lambda: self.deploy("ann"),
+            "a second checkout": lambda: self.deploy("bob"),
+            "a push": lambda: self.shell("cd ann; git push orca::shop main"),
+            "a webhook": self.notify,
+        }
+        for name, deploy in sources.items():
+            self.write()
+            said = deploy() or ""
+            assert ("has stored" in said) == (name in {"a second checkout", "a push"}), said
+            assert ":ro" not in said
+            (replica,) = self.cluster.ready_replicas(WEB)
+            assert (self.cluster.service(WEB)["revision"], replica.container["Id"]) == before, f"{name}: {said}"
+            self.check()
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with running_cluster([current_docker()] * 3, has_disks=True) as running:
+        yield running
+
+
+@pytest.fixture(scope="module")
+def shop(cluster):
+    return Shop(cluster)
+
+
+@pytest.fixture(scope="module")
+def neighbour(cluster):
+    return Neighbour(cluster).deploy()
+
+
+@pytest.fixture(scope="module")
+def repository(cluster, shop):
+    """The address of a git host that has the first checkout's commits."""
+    with git_host(shop.laptop.path("."), cluster.client.address, entered(f"/run/netns/{cluster.client.name}")) as host:
+        yield host.address("ann/.git")
+
+
+@pytest.mark.usefixtures("neighbour")
+def test_first_deploy_brings_its_directories_along(cluster, shop, repository):
+    said = shop.deploy("ann")
+    assert "./config is new" in said
+    assert "(1 file, 8" in said
+    shop.check()
+    (replica,) = cluster.ready_replicas(WEB)
+    mode = replica.host.docker("exec", replica.container["Id"], "stat", "-c", "%a", "/data/rows")
+    assert int(mode, 8) == stat.S_IRUSR | stat.S_IWUSR
+    assert not any(host.path(shop.laptop.project).exists() for host in cluster.hosts)
+    shop.hook = shop.laptop.json("webhook", "create", repository, "--project", "shop", "--domain", DOMAIN)
+
+
+def test_later_deploys_change_nothing(shop):
+    shop.deploy_from_everywhere()
+
+
+def test_changed_and_large_directories_are_not_sent_unasked(cluster, shop):
+    shop.laptop.path("bob/config/app.conf").write_text("PORT=81\n")
+    assert "./config: the files here have changed, but are not sent" in shop.deploy("bob")
+    shop.check()
+
+    shop.shell("git -C bob checkout -q config; mkdir -p media/files; head -c 20000000 /dev/zero >media/files/film")
+    service = {"image": WEB_IMAGE, "command": "sleep 999", "volumes": ["./files:/files"], "stop_grace_period": "0s"}
+    shop.laptop.path("media/compose.yaml").write_text(json.dumps({"services": {"player": service}}))
+    refused = shop.laptop.orca("deploy", "media")
+    assert refused.code
+    assert "more than 16" in refused.err
+
+    # The files go to the node that runs the service, which is not the one that receives them.
+    with cluster.placing_on(cluster.hosts[2]):
+        cluster.hosts[0].terminal.orca("deploy", "media", "--yes").good()
+    assert cluster.orca("exec", "media/player", "--", "wc", "-c", "/files/film").out.split()[0] == "20000000"
+    cluster.orca("down", "media", "--volumes", "--yes")
+
+
+def test_later_deploys_change_nothing_after_a_takeover(cluster, shop, neighbour):
+    shop.write()
+    (replica,) = cluster.ready_replicas(WEB)
+    replica.host.cut_power()
+    shop.check()
+    neighbour.check()
+    shop.deploy_from_everywhere()
+    cluster.power_on(replica.host)
+
+
+def test_later_deploys_change_nothing_after_a_restore_of_the_cluster(cluster, shop):
+    with running_s3(cluster.client) as url:
+        cluster.create_recovery_key()
+        for machine in (cluster.hosts[0], shop.laptop):
+            machine.env = machine.env | CREDENTIALS
+        cluster.orca("backup", "repository", url, "--every", "0", "--verify-every", "0")
+        cluster.orca("backup", "now")
+        destroy_and_restore(cluster, url)
+        shop.check()
+        shop.deploy_from_everywhere()
