@@ -644,6 +644,10 @@ class WebhookRecord(Record, frozen=True, kw_only=True):
     The webhook arrives at `domain` and is authenticated with `secret`. Nodes fetch the branch with `credentials`. It
     has its creator's permissions: `projects`, or all if empty. `commit` is the last one deployed. `is_disabled`
     means that its creator has lost access (schema 2). For `owner` (schema 6), see `sso_users`.
+
+    Since schema 7, it may deploy a `directory`, and check the branch every `poll_s`, for which it needs no `domain`.
+    `head` is the last commit that it tried to deploy, with that deploy's `error` and `warnings`. `fingerprint`
+    identifies the state in which a successful one left the project. `fetch_error` says why the branch is unreadable.
     """
 
     id: WebhookId
@@ -662,6 +666,13 @@ class WebhookRecord(Record, frozen=True, kw_only=True):
     owner: str = ""
     rehearse: bool = False
     """Whether each of its deploys is an update. Since schema 6."""
+    directory: str = ""
+    poll_s: int = 0
+    head: str = ""
+    error: str = ""
+    warnings: tuple[str, ...] = ()
+    fingerprint: str = ""
+    fetch_error: str = ""
 
 
 class BackupClaim(Record, frozen=True, kw_only=True):

@@ -24,8 +24,9 @@ _STARTUP_QUEUE_MAX: Final = 256
 def own_services(state: ClusterState, webhook_port: int | None, api_port: int | None) -> list[RoutedService]:
     """Return the daemon's own routes. A port is None until the daemon listens on it."""
     services = []
-    if webhook_port is not None and state.webhooks:
-        routes = tuple(RouteSpec(domain=hook.domain, path=CALL_PATH + hook.id) for hook in state.webhooks.values())
+    called = [hook for hook in state.webhooks.values() if hook.domain]  # the others only poll
+    if webhook_port is not None and called:
+        routes = tuple(RouteSpec(domain=hook.domain, path=CALL_PATH + hook.id) for hook in called)
         targets = _loopback_targets("webhooks", webhook_port)
         services.append(
             RoutedService(service=ServiceId("@orca/webhooks"), routes=routes, main_port=webhook_port, targets=targets)

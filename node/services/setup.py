@@ -32,6 +32,7 @@ from node.services.endpoints.update_progress import UpdateProgressEndpoints
 from node.services.endpoints.watch import WatchEndpoints
 from node.services.endpoints.webhooks import WebhookEndpoints
 from node.services.git.push_receiver import PushReceiver, ServeAs
+from node.services.git.webhook_deployer import WebhookDeployer
 from node.services.git.webhook_listener import WebhookListener
 from node.services.git.webhook_management import WebhookService
 from node.services.hidden_settings import HiddenSettings
@@ -158,15 +159,15 @@ class Services:
             self.operations.begin_deploy,
             pack_bytes_max=context.config.api.push_bytes_max,
         )
-        self.webhook_listener = WebhookListener(
-            self._cluster.replica,
-            context.clock,
-            context.ids,
-            self._pushes,
-            value=self._cluster.secrets.values.of_own,
-            record=context.record,
-            egress=self._egress,
-        )
+        decrypt = self._cluster.secrets.values.of_own
+        deployer = WebhookDeployer(self._cluster.proposer, self._pushes, decrypt, context.record, self._egress)
+        self.webhook_listener = WebhookListener(deployer)
+
+    def _polls_webhooks(self) -> bool:
+        """Return whether this node polls. A witness, which leads only for a moment, would fail to build the commit."""
+        replica = self._cluster.replica
+        own = replica.state.nodes.get(self._context.identity.node)
+        return replica.is_leader and own is not None and not own.is_witness
 
     def _build_job_triggers(self, monitoring: Monitoring, retention: NewRetention) -> None:
         context, cluster = self._context, self._cluster
@@ -217,6 +218,7 @@ class Services:
                 "updates": self._updates.run,
                 "copies": partial(self._previews.run, cluster.changes.decided),
                 "followed tags": partial(follower.run, cluster.changes.decided, lambda: cluster.replica.is_leader),
+                "webhook polls": partial(self.webhook_listener.poll, cluster.changes.decided, self._polls_webhooks),
                 "autoscaling": self._autoscaler.run,
                 "scale from zero": self.scale_from_zero.run,
                 "update events": partial(record_update_events, self._context, cluster),

@@ -2,11 +2,10 @@
 
 Output reaches the pushing user. The working directory is the repository. The environment provides the API address that
 acts as that user (`ORCA_NODE`), the project (`ORCA_PROJECT`), a scratch directory (`ORCA_FOLDER`) and the deploy's
-ticket.
+ticket. A webhook checks out its commit in that directory itself, and then runs this program.
 """
 
 import os
-import subprocess
 import sys
 from collections.abc import Iterable, Mapping
 from functools import partial
@@ -14,49 +13,57 @@ from pathlib import Path
 from typing import Final
 
 import msgspec
+import trio
 
 from orca.cli.interrupt import run_until_interrupt
 from orca.cli.output.console import Console
+from orca.cli.output.text_layout import clean
 from orca.cli.parser_and_dispatch import Session, first_error, report_error
 from orca.cli.services.deploy_commit import deploy_tree
 from orca.commands.deploy import DeployOptions
-from orca.errors import InvalidRequestError, OrcaError, PayloadTooLargeError
+from orca.errors import InvalidRequestError, OrcaError
+from orca.git_checkout import Checkout, checkout_path, describe_commit
 from orca.model.deploy_ticket import TICKET_VARIABLE
+from orca.model.git_push import BRANCHES
 from orca.model.ids import ProjectName
 from orca.model.updates.progress import REHEARSAL_MARK, RehearsalRequest
 
-BRANCHES: Final = ("main", "master")
-FILES_MAX: Final = 200_000
-BYTES_MAX: Final = 4 * 2**30
-_NOTE_MAX: Final = 200
+_POINTERS_SHOWN: Final = 5
 _HEADS: Final = "refs/heads/"
-_SUBMODULE: Final = b"160000"
-_DIRECTORY: Final = b"040000"
-_OPTIONS: Final = "prune, rehearse, note=TEXT, lock-id=ID"
+_OPTIONS: Final = "prune, rehearse, directory=PATH, note=TEXT, lock-id=ID"
 
 
-def chosen_commit(updates: Iterable[str]) -> str:
+def chosen_commit(updates: Iterable[str], console: Console) -> str:
     """Return the commit to deploy, given the hook's `OLD NEW REF` lines.
 
-    Tags often accompany a push and are ignored. Raises InvalidRequestError.
+    Tags often accompany a push and are ignored, as are deletions. Raises InvalidRequestError.
     """
-    pushed = {ref: new for _, new, ref in (line.split() for line in updates) if ref.startswith(_HEADS)}
-    branches = [ref.removeprefix(_HEADS) for ref in pushed]
-    if len(branches) == 1 and branches[0] in BRANCHES:
-        return pushed[_HEADS + branches[0]]
+    pushed = {}
+    for update in updates:
+        _, new, ref = update.rstrip("\n").split(" ", 2)
+        if ref.startswith(_HEADS) and new.strip("0"):
+            pushed[ref.removeprefix(_HEADS)] = new
+
+    chosen = next((branch for branch in BRANCHES if branch in pushed), None)
+    if chosen is not None:
+        if len(pushed) > 1:
+            console.warning(f"received several branches; only {chosen} is deployed")
+        return pushed[chosen]
+
     names = " or ".join(BRANCHES)
-    if len(branches) == 1:
+    if len(pushed) == 1:
+        (branch,) = pushed
         raise InvalidRequestError(
-            f"cannot deploy branch {branches[0]}: only {names} is deployed",
-            hint=f"git push REMOTE {branches[0]}:{BRANCHES[0]}",
+            f"cannot deploy branch {branch}: only {names} is deployed", hint=f"git push REMOTE {branch}:{BRANCHES[0]}"
         )
-    what = "several branches" if branches else "no branch"
-    raise InvalidRequestError(f"received {what}: push only {names}", hint=f"git push REMOTE {BRANCHES[0]}")
+    what = "several branches" if pushed else "no branch"
+    raise InvalidRequestError(f"received {what}: push {names}", hint=f"git push REMOTE {BRANCHES[0]}")
 
 
-def parse_push_options(environ: Mapping[str, str]) -> DeployOptions:
-    """Parse the `git push -o` options. Raises InvalidRequestError for unknown ones."""
-    options = DeployOptions()
+def parse_push_options(environ: Mapping[str, str]) -> tuple[DeployOptions, str]:
+    """Return the `git push -o` options and the directory to deploy. Raises InvalidRequestError for unknown ones."""
+    options = DeployOptions(ticket=int(environ.get(TICKET_VARIABLE, "0")))
+    directory = "."
     for number in range(int(environ.get("GIT_PUSH_OPTION_COUNT", "0"))):
         given = environ.get(f"GIT_PUSH_OPTION_{number}", "")
         name, _, value = given.partition("=")
@@ -64,92 +71,70 @@ def parse_push_options(environ: Mapping[str, str]) -> DeployOptions:
             options = msgspec.structs.replace(options, prune=True)
         elif given == "rehearse":
             options = msgspec.structs.replace(options, rehearsal=RehearsalRequest())
+        elif name == "directory" and value:
+            directory = value
         elif name == "note" and value:
             options = msgspec.structs.replace(options, note=value)
         elif name in ("lock-id", "under") and value:
             options = msgspec.structs.replace(options, lock=value)
         else:
             raise InvalidRequestError(f"unknown push option {given[:80]!r}; supported: {_OPTIONS}")
-    return options
+    return options, directory
 
 
-def _git(*words: str, environ: Mapping[str, str] | None = None) -> str:
-    """Run git and return its output. Raises InvalidRequestError with its last error line."""
-    done = subprocess.run(["git", *words], capture_output=True, env=environ, check=False)  # noqa: S603, S607
-    if done.returncode:
-        said = done.stderr.decode(errors="replace").strip().rpartition("\n")[2]
-        raise InvalidRequestError(f"cannot check out the commit: {said or f'exit code {done.returncode}'}")
-    return done.stdout.decode(errors="replace").strip()
+async def check_out_push(console: Console, updates: Iterable[str], folder: Path) -> str:
+    """Check out the pushed commit in `folder`, warn about what a push does not carry, and return its description."""
+    commit = chosen_commit(updates, console)
+    subject = await describe_commit(console.environ, commit)
+    checkout = Checkout(folder)
+    missing = await checkout.add(console.environ, commit, checkout.tree)
+
+    for directory in missing.submodules:
+        name = directory.relative_to(checkout.tree)
+        console.warning(clean(f"{name} is a submodule and is not pushed; its directory is empty"))
+    if missing.pointers:
+        names = [str(file.relative_to(checkout.tree)) for file in missing.pointers]
+        shown = ", ".join(names[:_POINTERS_SHOWN])
+        if len(names) > _POINTERS_SHOWN:
+            shown += f" and {len(names) - _POINTERS_SHOWN} more"
+        console.warning(clean(f"Git LFS files are not pushed, so these are only pointers: {shown}"))
+    if missing.submodules or missing.pointers:
+        console.note("hint: `orca deploy` and webhooks include submodules and LFS files")
+    console.note(f"deploying {subject}")
+    return subject
 
 
-def check_tree_size(commit: str) -> list[str]:
-    """Return the submodules of `commit`. Raises PayloadTooLargeError if its tree exceeds the limits.
-
-    A tiny repository can expand to any number of files and directories, so they are counted before checkout.
-    """
-    submodules: list[str] = []
-    files = size = 0
-    command = ["git", "ls-tree", "-r", "-t", "-l", "-z", "--full-tree", commit]
-    with subprocess.Popen(command, stdout=subprocess.PIPE) as listing:  # noqa: S603
-        assert listing.stdout is not None, "stdout is a pipe"
-        rest = b""
-        while piece := os.read(listing.stdout.fileno(), 2**16):
-            *entries, rest = (rest + piece).split(b"\0")
-            for entry in entries:
-                facts, _, path = entry.partition(b"\t")
-                mode, _, _, length = facts.split()
-                files += 1
-                if mode == _SUBMODULE:
-                    submodules.append(path.decode(errors="replace"))
-                elif mode != _DIRECTORY:
-                    size += int(length)
-                size += len(path)
-            if files > FILES_MAX or size > BYTES_MAX:
-                listing.kill()
-                raise PayloadTooLargeError(
-                    f"the commit is too large: the limit is {FILES_MAX} files and {BYTES_MAX >> 30} GiB"
-                )
-    return submodules
+def enter_directory(tree: Path, directory: str) -> None:
+    """Change to `directory` of `tree`, so that messages use relative paths. Raises InvalidRequestError."""
+    path = Path(os.path.realpath(tree / directory))
+    if not path.is_relative_to(tree) or not path.is_dir():
+        raise InvalidRequestError(
+            f"the commit has no directory {directory[:200]!r}",
+            hint="give a path from the root of the repository that stays inside it, such as apps/shop",
+        )
+    os.chdir(path)
 
 
-def unpack(commit: str, folder: Path) -> Path:
-    """Check out `commit` into a new subdirectory of `folder`."""
-    tree = folder / "tree"
-    tree.mkdir()
-    environ = {**os.environ, "GIT_INDEX_FILE": str(folder / "index")}
-    _git("read-tree", commit, environ=environ)
-    _git(f"--work-tree={tree}", "checkout-index", "--all", "--force", environ=environ)
-    return tree
-
-
-def deploy_push(session: Session, updates: Iterable[str]) -> int:
+async def deploy_push(session: Session, updates: Iterable[str]) -> int:
     """Deploy the pushed commit and return the exit code."""
     environ = session.console.environ
-    commit = chosen_commit(updates)
-    options = msgspec.structs.replace(parse_push_options(environ), ticket=int(environ.get(TICKET_VARIABLE, "0")))
-    for path in check_tree_size(commit):
-        session.console.note(f"warning: {path} is a submodule and is not pushed; its directory is empty")
-    subject = _git("log", "-1", "--format=%h %s", commit)[:_NOTE_MAX]
-    tree = unpack(commit, Path(environ["ORCA_FOLDER"]).resolve())
+    options, directory = parse_push_options(environ)
+    folder = Path(environ["ORCA_FOLDER"])
+    tree = checkout_path(folder)
+    if not tree.exists():
+        subject = await check_out_push(session.console, updates, folder)
+        options = msgspec.structs.replace(options, note=options.note or subject)
     if options.rehearsal is not None:
         tree.with_name(REHEARSAL_MARK).touch()
-    os.chdir(tree)  # so that messages use repository-relative paths
-    session.console.note(f"deploying {subject}")
-    if not options.note:
-        options = msgspec.structs.replace(options, note=subject)
-
-    import trio
-
-    return trio.run(
-        run_until_interrupt, partial(deploy_tree, session, ProjectName(environ["ORCA_PROJECT"]), tree, options)
-    )
+    enter_directory(tree, directory)
+    return await deploy_tree(session, ProjectName(environ["ORCA_PROJECT"]), tree, options)
 
 
 def main() -> None:
     """Run the hook. The exit code decides whether git accepts the push."""
     session = Session(Console(), None)
     try:
-        code = deploy_push(session, sys.stdin)
+        code = trio.run(run_until_interrupt, partial(deploy_push, session, sys.stdin))
     except Exception as error:
         known = first_error(error)
         if not isinstance(known, OrcaError):

@@ -16,6 +16,7 @@ from typing import Final
 
 import trio
 
+from orca.child_processes import run_program
 from orca.cli.interrupt import exit_on_interrupt
 from orca.cli.operating_system import exit_unless_unix, name_process
 from orca.cli.output.console import Console
@@ -24,6 +25,7 @@ from orca.client.retrying_caller import Caller
 from orca.client.ssh import MAY_PROMPT
 from orca.errors import InvalidRequestError, NotFoundError, OrcaError
 from orca.http import HttpStream, Request, Response, StreamResponse, serve_http
+from orca.model.git_push import OBJECT_FORMAT_HEADER
 from orca.version import VERSION
 
 CHUNK_TIMEOUT_S: Final = 300.0
@@ -44,8 +46,9 @@ def parse_remote(text: str) -> tuple[str | None, str]:
 class Relay:
     """Relay that forwards requests under `/SECRET` to the node."""
 
-    def __init__(self, node: Caller) -> None:
+    def __init__(self, node: Caller, object_format: str) -> None:
         self._node = node
+        self._object_format = object_format
         self._way = f"/{secrets.token_urlsafe(24)}"
 
     def address(self, port: int, project: str) -> str:
@@ -60,6 +63,7 @@ class Relay:
         fields = tuple(one for one in request.headers if one[0] in _PASSED_ON)
         # Git's name stays first, because the node formats errors for it.
         fields = (*fields, ("user-agent", f"{request.header('user-agent') or 'git/0'} orca/{VERSION}"))
+        fields = (*fields, (OBJECT_FORMAT_HEADER, self._object_format))
         body = request.chunks(BODY_BYTES_MAX) if request.has_body else b""
         async with AsyncExitStack() as stack:
             answer = await stack.enter_async_context(self._node.open(request.method, target, headers=fields, body=body))
@@ -84,12 +88,21 @@ def _error_response(_: Request | None, error: Exception) -> Response:
     return Response(status=known.http_status, headers=(("content-type", "text/plain"),), body=text.encode())
 
 
+async def _warn_of_lfs(console: Console) -> None:
+    """Explain the error with which the pre-push hook of git-lfs stops a push before the node sees it."""
+    tracked = await run_program(["git", "ls-files", "--", ":(top,attr:filter=lfs)"])
+    if tracked.stdout:
+        console.warning("a push carries no Git LFS files; if git-lfs stops this one, repeat it with --no-verify")
+
+
 async def push(session: Session, remote: str, project: str) -> int:
     """Run git's HTTP helper against the relay and return its exit code."""
     address = session.address()
     credentials = session.credentials()
     node = Caller(address, CHUNK_TIMEOUT_S, connect=credentials.connector(address), headers=credentials.headers)
-    relay = Relay(node)
+    object_format = await run_program(["git", "rev-parse", "--show-object-format"])
+    relay = Relay(node, "sha256" if object_format.stdout.strip() == b"sha256" else "sha1")
+    await _warn_of_lfs(session.console)
     async with trio.open_nursery() as nursery:
         serve = partial(serve_http, handler=relay.handle, on_error=_error_response)
         listeners = await nursery.start(partial(trio.serve_tcp, serve, 0, host="127.0.0.1"))

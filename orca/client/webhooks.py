@@ -19,7 +19,7 @@ class WebhookCalls(CallGroup):
         return await self._write("PUT", _path(webhook), WebhooksReply, request)
 
     async def run(self, webhook: WebhookId) -> WebhooksReply:
-        """Deploy the branch now if it has changed."""
+        """Deploy the head of the branch now, unless that is running."""
         return await self._call("POST", f"{_path(webhook)}/run", WebhooksReply, is_write=True)
 
     async def enable(self, webhook: WebhookId) -> WebhooksReply:

@@ -12,6 +12,8 @@ from orca.model.units import WallMs
 
 WEBHOOK_NAME: Final = re.compile(r"[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?")
 SECRET_CHARACTERS_MIN: Final = 16
+POLL_S_MIN: Final = 5
+POLL_S_MAX: Final = 86_400
 SIGNING_TOKEN_PREFIX: Final = "whsec_"  # noqa: S105 - a format marker
 """Precedes the base64 key in a GitLab signing token."""
 CALL_PATH: Final = "/.well-known/orca/"
@@ -27,7 +29,8 @@ class WebhookView(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
     """Deploys a branch of `repository` to `project` when the Git host calls `address`.
 
     `commit` is the last deployed commit. `is_disabled` means that `created_by`, who created or last enabled it, has
-    lost access.
+    lost access. `head` is the last commit that it tried to deploy, with that deploy's `error` and `warnings`.
+    `fetch_error` says why the branch could not be read since. `address` is empty for a webhook that only polls.
     """
 
     id: WebhookId
@@ -42,6 +45,12 @@ class WebhookView(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
     commit: str = ""
     is_disabled: bool = False
     rehearse: bool = False
+    directory: str = ""
+    poll_s: int = 0
+    head: str = ""
+    error: str = ""
+    warnings: tuple[str, ...] = ()
+    fetch_error: str = ""
 
 
 class WebhooksReply(msgspec.Struct, frozen=True, kw_only=True):
@@ -56,7 +65,8 @@ class WebhookRequest(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tr
 
     `secret` verifies its signatures. The client generates it, which makes the request idempotent, and it is never
     returned. For a private repository, `credentials` names a secret with `user:password` or a token. With `rehearse`,
-    each deploy is first tried on a copy of the data.
+    each deploy is first tried on a copy of the data. `directory` has the service file. With `poll_s`, the cluster
+    checks the branch at that interval, and `domain` may be empty.
     """
 
     project: ProjectName
@@ -68,3 +78,5 @@ class WebhookRequest(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tr
     prune: bool = False
     request_id: RequestId | None = None
     rehearse: bool = False
+    directory: str = ""
+    poll_s: int = 0

@@ -157,7 +157,7 @@ class MoveSecret(Change, frozen=True, kw_only=True, tag="move_secret"):
 class CreateWebhook(Change, frozen=True, kw_only=True, tag="create_webhook"):
     """Deploy a branch when its Git host sends a webhook; see `WebhookRecord` for the fields."""
 
-    fields_since: ClassVar[dict[str, int]] = {"rehearse": 6}
+    fields_since: ClassVar[dict[str, int]] = {"rehearse": 6, "directory": 7, "poll_s": 7}
 
     webhook: WebhookId
     project: ProjectName
@@ -169,13 +169,20 @@ class CreateWebhook(Change, frozen=True, kw_only=True, tag="create_webhook"):
     projects: tuple[ProjectName, ...] = ()
     prune: bool = False
     rehearse: bool = False
+    directory: str = ""
+    poll_s: int = 0
 
 
 class SettleWebhook(Change, frozen=True, kw_only=True, tag="settle_webhook"):
-    """Record that `commit` was deployed, so that repeated webhooks for it are ignored."""
+    """Record the outcome of a deploy of `commit`. With an empty one, `error` says why the branch cannot be read."""
+
+    fields_since: ClassVar[dict[str, int]] = {"error": 7, "warnings": 7, "fingerprint": 7}
 
     webhook: WebhookId
     commit: str
+    error: str = ""
+    warnings: tuple[str, ...] = ()
+    fingerprint: str = ""
 
 
 class EnableWebhook(Change, frozen=True, kw_only=True, tag="enable_webhook"):

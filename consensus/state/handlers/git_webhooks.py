@@ -23,6 +23,7 @@ from consensus.state.sso_users import owner_for
 from orca.model.ids import StateRevision
 
 WEBHOOKS_MAX: Final = 1_000
+WARNINGS_MAX: Final = 20
 
 
 def apply_webhook(state: ClusterState, at: StateRevision, command: WebhookCommand) -> HandlerResult:
@@ -31,8 +32,7 @@ def apply_webhook(state: ClusterState, at: StateRevision, command: WebhookComman
         case CreateWebhook():
             _create(state, command)
         case SettleWebhook():
-            check_text("the commit", command.commit)
-            state.webhooks[command.webhook] = msgspec.structs.replace(_known(state, command), commit=command.commit)
+            state.webhooks[command.webhook] = _settled(state, command)
         case EnableWebhook():
             _enable(state, command)
         case RemoveWebhook():
@@ -75,7 +75,8 @@ def _create(state: ClusterState, command: CreateWebhook) -> None:
     check_text("the project", command.project)
     check_text("the repository URL", command.repository, length_max=TEXT_MAX)
     check_text("the branch", command.branch)
-    check_text("the domain", command.domain)
+    check_text("the domain", command.domain, may_be_empty=command.poll_s > 0)
+    check_text("the directory", command.directory, may_be_empty=True)
     for project in command.projects:
         check_text("a project", project)
     for secret in (command.secret, command.credentials):
@@ -97,9 +98,35 @@ def _create(state: ClusterState, command: CreateWebhook) -> None:
         projects=command.projects,
         prune=command.prune,
         rehearse=command.rehearse,
+        directory=command.directory,
+        poll_s=command.poll_s,
         created_at_ms=command.at_ms,
         created_by=command.actor,
         owner=owner_for(state, command.actor),
+    )
+
+
+def _settled(state: ClusterState, command: SettleWebhook) -> WebhookRecord:
+    has_outcomes = state.schema >= SchemaGate.WEBHOOK_SOURCES
+    check_text("the commit", command.commit, may_be_empty=has_outcomes)
+    for text in (command.error, command.fingerprint, *command.warnings):
+        check_text("the outcome", text, length_max=TEXT_MAX, may_be_empty=True)
+    if len(command.warnings) > WARNINGS_MAX:
+        raise CommandRejected("invalid_request", f"a webhook keeps at most {WARNINGS_MAX} warnings")
+
+    hook = _known(state, command)
+    if not has_outcomes:
+        return msgspec.structs.replace(hook, commit=command.commit)
+    if not command.commit:
+        return msgspec.structs.replace(hook, fetch_error=command.error)
+    return msgspec.structs.replace(
+        hook,
+        commit=hook.commit if command.error else command.commit,
+        head=command.commit,
+        error=command.error,
+        warnings=command.warnings,
+        fingerprint=command.fingerprint,
+        fetch_error="",
     )
 
 

@@ -22,7 +22,8 @@ from orca.errors import (
     PayloadTooLargeError,
     UnsupportedMediaTypeError,
 )
-from orca.http import Response, StreamResponse
+from orca.http import Request, Response, StreamResponse
+from orca.model.git_push import OBJECT_FORMAT_HEADER
 from orca.model.ids import ProjectName
 
 SERVICE: Final = "git-receive-pack"
@@ -55,7 +56,7 @@ class GitPushEndpoints:
                 "fetching is not supported: a node deploys what is pushed and keeps no history",
                 hint="fetch from your own git remote",
             )
-        said = await self.pushes.advertise(ProjectName(call.path["project"]))
+        said = await self.pushes.advertise(ProjectName(call.path["project"]), is_sha256=_is_sha256(call.request))
         head = packet(f"# service={SERVICE}\n".encode()) + _FLUSH
         return Response(headers=(("content-type", ADVERTISEMENT), _FRESH), body=head + said)
 
@@ -84,7 +85,9 @@ class GitPushEndpoints:
             pieces: AsyncIterator[bytes]
             try:
                 pieces = await stack.enter_async_context(
-                    pushes.receive(ProjectName(call.path["project"]), call.caller, body)
+                    pushes.receive(
+                        ProjectName(call.path["project"]), call.caller, body, is_sha256=_is_sha256(call.request)
+                    )
                 )
             except Exception as error:  # reported to git, and logged if it is a bug
                 known = to_known(call.request, error)
@@ -94,6 +97,10 @@ class GitPushEndpoints:
                     pass  # git reads the response only after sending everything
                 pieces = _Chunks(fatal_error_packet(known.message))
             yield pieces
+
+
+def _is_sha256(request: Request) -> bool:
+    return request.header(OBJECT_FORMAT_HEADER) == "sha256"
 
 
 class _Chunks(AsyncIterator[bytes]):

@@ -84,7 +84,7 @@ class WebhookEndpoints:
         "POST",
         "/v1/webhooks/{webhook}/run",
         Permission(DEPLOYER, Scope.LOOKUP, action="run_webhook", is_audited_here=True),
-        summary="Trigger a webhook: deploy its branch if it has changed",
+        summary="Trigger a webhook: deploy the head of its branch unless that is running",
         status=202,
         errors=(NotFoundError,),
     )
@@ -106,7 +106,7 @@ class WebhookEndpoints:
         caller = call.caller
         await self.reader.catch_up()  # its new limits are derived from its present ones
         hook = self.webhooks.find(WebhookId(call.path["webhook"]), caller.can_access)
-        if caller.projects:
+        if caller.projects and hook.domain:
             self.webhooks.check_domain(hook.domain, caller.can_access)
         return await self.webhooks.enable(hook, caller.projects, call.query.request_id, by=call.author)
 

@@ -16,11 +16,15 @@ PROGRAM: Final = "orca.cli.git_hook"
 _HOOKS: Final = {
     "pre-receive": f'#!/bin/sh\nexec "$ORCA_PYTHON" -P -m {PROGRAM}\n',
     # Keep the commit, so that the next push need not resend it, but delete its ref; see the package docstring.
+    # A commit from a shallow clone is not kept: a full clone would take it as proof that the node has its history.
     "post-receive": """#!/bin/sh
 while read -r _ new ref; do
-  case $ref in refs/heads/*) git update-ref refs/deployed "$new" ;; esac
+  case $ref in refs/heads/main | refs/heads/master)
+    git --shallow-file '' rev-list --quiet "$new" 2>/dev/null && git update-ref refs/deployed "$new" ;;
+  esac
   git update-ref -d "refs/namespaces/$GIT_NAMESPACE/$ref"
 done
+rm -f shallow
 """,
 }
 
@@ -45,13 +49,13 @@ class Git:
         program = shutil.which("git")
         if program is None:
             raise NotAvailableError(
-                "cannot accept pushes: git is not installed on this node",
+                "cannot deploy from git: git is not installed on this node",
                 hint="install git on the node, or use `orca deploy`",
             )
         settings = [part for name, value in self._settings.items() for part in ("-c", f"{name}={value}")]
         return [program, *settings, *words]
 
-    def environ(self, namespace: str, more: Mapping[str, str] | None = None) -> dict[str, str]:
+    def environ(self, namespace: str = "none", more: Mapping[str, str] | None = None) -> dict[str, str]:
         """Return an environment that ignores the host's git configuration and confines refs to `namespace`."""
         return {
             "PATH": os.environ.get("PATH", os.defpath),
@@ -66,15 +70,20 @@ class Git:
             **(more or {}),
         }
 
-    async def repository(self, name: str) -> Path:
+    async def repository(self, name: str, *, is_sha256: bool) -> Path:
         """Return the bare repository `name`, creating it if necessary."""
-        repository = self._path / f"{name}.git"
+        repository = self._path / (f"{name}.sha256.git" if is_sha256 else f"{name}.git")
         await trio.to_thread.run_sync(self._write_hooks)
         if not (repository / "HEAD").exists():
-            command = self.command("init", "--quiet", "--bare", "--template=", "--initial-branch=main", str(repository))
-            await run_program(command, env=self.environ(name), check=True)
+            await self.create(repository, is_sha256=is_sha256)
         os.utime(repository)
         return repository
+
+    async def create(self, repository: Path, *, is_sha256: bool) -> None:
+        """Create an empty bare repository."""
+        object_format = f"--object-format={'sha256' if is_sha256 else 'sha1'}"
+        command = self.command("init", "--quiet", "--bare", "--template=", object_format, str(repository))
+        await run_program(command, env=self.environ(), check=True)
 
     def _write_hooks(self) -> None:
         self._hooks.mkdir(mode=0o700, parents=True, exist_ok=True)

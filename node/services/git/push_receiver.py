@@ -13,7 +13,7 @@ import trio
 
 from node.api.caller import Caller
 from node.services.git.git_runner import Git
-from node.services.git.pkt_line import fatal_error_packet
+from node.services.git.pkt_line import fatal_error_packet, with_unborn_branches
 from orca import safe_paths
 from orca.child_processes import helper_process, last_line, run_program
 from orca.clock_rng_ids import IdSource
@@ -35,7 +35,6 @@ CHUNK_BYTES: Final = 2**16
 STDERR_BYTES: Final = 2**12
 UNUSED_S: Final = 30 * 86_400.0
 """A repository unused for this long is deleted, since its project may be gone."""
-_NO_NAMESPACE: Final = "none"
 
 
 class ServeAs(Protocol):
@@ -71,17 +70,17 @@ class PushReceiver:
         self.body_bytes_max = 2 * pack_bytes_max + 2**20
         """Higher than git's own limit, so that git reports an oversized pack itself."""
 
-    async def advertise(self, project: ProjectName) -> bytes:
+    async def advertise(self, project: ProjectName, *, is_sha256: bool) -> bytes:
         """Return git's ref advertisement. Raises the errors of `receive` early, where git displays them better."""
         self._check(project)
-        repository = await self.repository(project)
+        repository = await self._repository(project, is_sha256=is_sha256)
         command = self.git.command("receive-pack", "--stateless-rpc", "--advertise-refs", str(repository))
-        done = await run_program(command, env=self.git.environ(_NO_NAMESPACE), check=True)
-        return done.stdout
+        done = await run_program(command, env=self.git.environ(), check=True)
+        return with_unborn_branches(done.stdout)
 
     @asynccontextmanager
     async def receive(
-        self, project: ProjectName, caller: Caller, body: AsyncIterator[bytes]
+        self, project: ProjectName, caller: Caller, body: AsyncIterator[bytes], *, is_sha256: bool
     ) -> AsyncGenerator[AsyncIterator[bytes], None]:
         """Pipe `body` to git and yield its output. Leaving the context aborts the push.
 
@@ -89,7 +88,7 @@ class PushReceiver:
         """
         self._check(project)
         with self._reserve(project):
-            repository = await self.repository(project)
+            repository = await self._repository(project, is_sha256=is_sha256)
             ticket = await self.begin_deploy()
             if self._busy.count(project) == 1:  # so these were left by an aborted push
                 await trio.to_thread.run_sync(_remove, list(repository.glob("objects/tmp_objdir-*")))
@@ -114,13 +113,17 @@ class PushReceiver:
         if len(self._busy) >= PUSHES_MAX:
             raise NotAvailableError(f"too many concurrent pushes (maximum {PUSHES_MAX})", hint="retry in a moment")
 
-    async def repository(self, name: str) -> Path:
-        """Return the repository `name`. The first call after startup cleans up after earlier pushes."""
+    async def _repository(self, project: ProjectName, *, is_sha256: bool) -> Path:
+        await self._prepare()
+        async with self._tidying:
+            return await self.git.repository(project, is_sha256=is_sha256)
+
+    async def _prepare(self) -> None:
+        """Clean up after earlier pushes, once after startup."""
         async with self._tidying:
             if not self._is_tidy:
                 await trio.to_thread.run_sync(_tidy, self._path)
                 self._is_tidy = True
-            return await self.git.repository(name)
 
     @contextmanager
     def _reserve(self, project: ProjectName) -> Iterator[None]:
@@ -135,6 +138,7 @@ class PushReceiver:
         self, project: ProjectName, caller: Caller, ticket: int
     ) -> AsyncGenerator[tuple[Path, dict[str, str]], None]:
         """Yield a temporary directory with an API socket for one deploy, and the hook's environment."""
+        await self._prepare()
         folder = Path(tempfile.mkdtemp(prefix="push-", dir=self._path))
         try:
             async with trio.open_nursery() as nursery:
@@ -149,7 +153,9 @@ class PushReceiver:
 
 
 def _tidy(path: Path) -> None:
-    """Remove the push directories left by a crash, and unused repositories."""
+    """Remove the push directories left by a crash, and unused or shallow repositories; see the post-receive hook."""
+    path.mkdir(mode=0o700, parents=True, exist_ok=True)
+    _remove([marker.parent for marker in path.glob("*.git/shallow")])
     unused_since = time.time() - UNUSED_S
     _remove((*path.glob("push-*"), *(one for one in path.glob("*.git") if one.stat().st_mtime < unused_since)))
 

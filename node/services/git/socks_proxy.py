@@ -1,8 +1,9 @@
 """A SOCKS4a proxy for one run of git, so that every connection that git opens passes a guard."""
 
 import socket
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
+from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
@@ -19,16 +20,21 @@ _REQUEST_BYTES_MAX: Final = 1024
 
 
 @asynccontextmanager
-async def socks_proxy(guard: Guard, failures: list[OSError]) -> AsyncIterator[str]:
-    """Yield the proxy's URL. Git reports only that the proxy refused, so `failures` collects the reasons."""
+async def socks_proxy(guard: Guard, failures: list[OSError], may_receive: Callable[[int], bool]) -> AsyncIterator[str]:
+    """Yield the proxy's URL. Git reports only that the proxy refused, so `failures` collects the reasons.
+
+    `may_receive` gets the size of each chunk for git, which has no limit of its own for a fetch.
+    """
     async with trio.open_nursery() as nursery:
-        serve = partial(trio.serve_tcp, partial(_serve, guard, failures), 0, host="127.0.0.1")
+        serve = partial(trio.serve_tcp, partial(_serve, guard, failures, may_receive), 0, host="127.0.0.1")
         (listener,) = await nursery.start(serve)
         yield f"socks4a://127.0.0.1:{listener.socket.getsockname()[1]}"
         nursery.cancel_scope.cancel()
 
 
-async def _serve(guard: Guard, failures: list[OSError], near: trio.SocketStream) -> None:
+async def _serve(
+    guard: Guard, failures: list[OSError], may_receive: Callable[[int], bool], near: trio.SocketStream
+) -> None:
     with suppress(OSError, trio.BrokenResourceError):
         try:
             far = await connect(*await _read_request(near), guard)
@@ -38,7 +44,22 @@ async def _serve(guard: Guard, failures: list[OSError], near: trio.SocketStream)
             return
         async with far:
             await near.send_all(_GRANTED)
-            await pass_bytes(near, far)
+            await pass_bytes(near, trio.StapledStream(far, _LimitedStream(far, may_receive)))
+
+
+@dataclass
+class _LimitedStream(trio.abc.ReceiveStream):
+    stream: trio.SocketStream
+    may_receive: Callable[[int], bool]
+
+    async def receive_some(self, max_bytes: int | None = None) -> bytes:
+        chunk = await self.stream.receive_some(max_bytes)
+        if not self.may_receive(len(chunk)):
+            raise trio.BrokenResourceError
+        return chunk
+
+    async def aclose(self) -> None:
+        await self.stream.aclose()
 
 
 async def _read_request(near: trio.SocketStream) -> tuple[str, int]:

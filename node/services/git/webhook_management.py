@@ -20,6 +20,8 @@ from orca.model.roles_and_ca_states import Author
 from orca.model.secrets import find_secret
 from orca.model.webhook_view import (
     CALL_PATH,
+    POLL_S_MAX,
+    POLL_S_MIN,
     SECRET_CHARACTERS_MIN,
     WEBHOOK_NAME,
     WebhookRequest,
@@ -60,8 +62,14 @@ class WebhookService:
             raise InvalidRequestError(
                 f"the secret is too short: it must have at least {SECRET_CHARACTERS_MIN} characters"
             )
-        check_source(request.repository, request.branch)
-        self.check_domain(request.domain, sees)
+        check_source(request.repository, request.branch, request.directory)
+        if request.poll_s and not POLL_S_MIN <= request.poll_s <= POLL_S_MAX:
+            raise InvalidRequestError(f"invalid poll interval: must be from {POLL_S_MIN} seconds to one day")
+        if request.domain or not request.poll_s:
+            self.check_domain(request.domain, sees)
+        lag = explain_lag(self._proposer.state, SchemaGate.WEBHOOK_SOURCES)
+        if lag and (request.directory or request.poll_s):
+            raise UpgradePendingError(f"a webhook can poll or name a directory only once every node is upgraded; {lag}")
         if request.rehearse and (lag := explain_lag(self._proposer.state, SchemaGate.UPDATES)):
             raise UpgradePendingError(f"a webhook can rehearse only once every node is upgraded; {lag}")
 
@@ -118,6 +126,8 @@ class WebhookService:
             projects=projects,
             prune=request.prune,
             rehearse=request.rehearse,
+            directory=request.directory,
+            poll_s=request.poll_s,
         )
         await self._proposer.commit(command)
         made = WebhookRecord(
@@ -132,6 +142,8 @@ class WebhookService:
             credentials=credentials,
             prune=command.prune,
             rehearse=command.rehearse,
+            directory=command.directory,
+            poll_s=command.poll_s,
         )
         return self._reply(self._proposer.state.webhooks.get(webhook, made))
 
@@ -178,7 +190,7 @@ def _view(webhook: WebhookRecord) -> WebhookView:
         project=webhook.project,
         repository=webhook.repository,
         branch=webhook.branch,
-        address=f"https://{webhook.domain}{CALL_PATH}{webhook.id}",
+        address=f"https://{webhook.domain}{CALL_PATH}{webhook.id}" if webhook.domain else "",
         created_at_ms=webhook.created_at_ms,
         created_by=webhook.created_by,
         credentials=webhook.credentials,
@@ -186,4 +198,10 @@ def _view(webhook: WebhookRecord) -> WebhookView:
         rehearse=webhook.rehearse,
         commit=webhook.commit,
         is_disabled=webhook.is_disabled,
+        directory=webhook.directory,
+        poll_s=webhook.poll_s,
+        head=webhook.head,
+        error=webhook.error,
+        warnings=webhook.warnings,
+        fetch_error=webhook.fetch_error,
     )

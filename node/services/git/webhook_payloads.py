@@ -48,14 +48,19 @@ class WebhookBody:
         if self._standard_signature is not None:
             self._standard_signature.update(piece)
         self._size_bytes += len(piece)
-        if self._size_bytes <= KEPT_BYTES_MAX:
-            self._kept += piece
-        else:
+        if self.is_too_large:
             self._kept.clear()
+        else:
+            self._kept += piece
+
+    @property
+    def is_too_large(self) -> bool:
+        """Whether the body is too large to keep."""
+        return self._size_bytes > KEPT_BYTES_MAX
 
     @property
     def kept(self) -> bytes:
-        """The whole body, or nothing if it was too large; the node then checks the branch unconditionally."""
+        """The whole body, or nothing if it was too large."""
         return bytes(self._kept)
 
     def is_authentic(self, now_ms: WallMs) -> bool:

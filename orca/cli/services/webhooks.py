@@ -2,6 +2,7 @@
 
 from typing import TYPE_CHECKING
 
+from orca.cli.arguments.time_option import Duration
 from orca.cli.command_group import CommandGroup
 from orca.cli.parser_and_dispatch import Session, argument, option
 
@@ -21,7 +22,7 @@ webhook_command = CommandGroup(
 
 @webhook_command.subcommand("ls", examples=["orca webhook ls"])
 async def _ls(session: Session) -> None:
-    """List webhooks and the commits that they deployed."""
+    """List webhooks with the commit, error and warnings of their last deploy."""
     async with session.client() as client:
         _show(await client.about_webhooks.list(), session.console)
 
@@ -31,31 +32,40 @@ async def _ls(session: Session) -> None:
     argument("repository", metavar="URL"),
     option("--domain", metavar="DOMAIN", help="Service domain at which the Git host reaches this cluster."),
     option("--branch", metavar="NAME", help="Branch to deploy (default: main)."),
+    option("--directory", metavar="PATH", help="Directory of the repository that has the service file."),
+    option("--poll", "poll_s", type=Duration(), help="Check the branch at this interval; needs no --domain."),
     option("--project", metavar="NAME", help="Project for files that do not set one (default: default)."),
     option("--name", metavar="NAME", help="Webhook name (default: the repository name)."),
     option("--credentials", metavar="SECRET", help="Secret with a token or user:password for fetching."),
     option("--prune", is_flag=True, help="Remove services of the project that are not in the files."),
     option("--rehearse", is_flag=True, help="Deploy each commit like `orca deploy --rehearse`."),
-    examples=["orca webhook create https://git.example.com/shop --domain shop.example.com"],
+    examples=[
+        "orca webhook create https://git.example.com/shop --domain shop.example.com",
+        "orca webhook create https://git.example.com/shop --poll 1m",
+    ],
 )
-async def _create(session: Session, repository: str, prune: bool, rehearse: bool, **values: str | None) -> None:
+async def _create(
+    session: Session, repository: str, prune: bool, rehearse: bool, poll_s: float | None = None, **values: str | None
+) -> None:
     """Create a webhook for a Git repository.
 
     Prints the URL and secret to enter in the repository settings on GitHub, Gitea, Forgejo or GitLab. Requests must be
     signed with that secret.
     """
+    import math
     import re
     import secrets
 
     from orca.errors import InvalidRequestError
     from orca.model.ids import DEFAULT_PROJECT, ProjectName, WebhookId
+    from orca.model.units import format_duration
     from orca.model.webhook_view import WebhookRequest, webhook_secret
 
-    domain = values["domain"]
-    if not domain:
+    domain = values["domain"] or ""
+    if not domain and poll_s is None:
         raise InvalidRequestError(
             "--domain is required: the Git host must reach this cluster at a service's domain",
-            hint="list domains with `orca routes`",
+            hint="list domains with `orca routes`, or use --poll 1m if the Git host cannot reach the cluster",
         )
     last = repository.rstrip("/").removesuffix(".git").rstrip("/").rpartition("/")[2]
     name = values["name"] or re.sub(r"[^a-z0-9]+", "-", last.lower()).strip("-") or "webhook"
@@ -69,6 +79,8 @@ async def _create(session: Session, repository: str, prune: bool, rehearse: bool
         credentials=values["credentials"],
         prune=prune,
         rehearse=rehearse,
+        directory=values["directory"] or "",
+        poll_s=0 if poll_s is None else max(math.ceil(poll_s), 1),  # 0 would mean no polling
     )
     async with session.client() as client:
         reply = await client.about_webhooks.create(WebhookId(name), request)
@@ -76,6 +88,10 @@ async def _create(session: Session, repository: str, prune: bool, rehearse: bool
     console = session.console
     if console.as_json:
         console.data({"webhook": made, "secret": secret})
+        return
+    if made.poll_s:
+        console.line(f"{name} checks {made.branch} every {format_duration(made.poll_s)} and deploys it, starting now")
+    if not made.address:
         return
     console.line(f"address  {made.address}")
     console.line(f"secret   {secret}")
@@ -93,7 +109,7 @@ async def _run(session: Session, name: str) -> None:
 
     async with session.client() as client:
         reply = await client.about_webhooks.run(WebhookId(name))
-    session.console.result(reply, f"triggered {name}; it deploys if the branch has changed (see `orca events`)")
+    session.console.result(reply, f"triggered {name}; it deploys the branch unless that is running (see `orca events`)")
 
 
 @webhook_command.subcommand("enable", argument("name"), examples=["orca webhook enable shop"])
@@ -124,7 +140,8 @@ async def _rm(session: Session, name: str) -> None:
 
 def _show(reply: "WebhooksReply", console: "Console") -> None:
     """Print the webhook table."""
-    from orca.cli.output.text_layout import Column
+    from orca.cli.output.text_layout import Column, clean
+    from orca.model.units import format_duration
 
     if console.as_json:
         console.data(reply)
@@ -141,9 +158,9 @@ def _show(reply: "WebhooksReply", console: "Console") -> None:
             one.id,
             one.project,
             one.branch,
-            one.repository,
+            f"{one.repository} ({one.directory})" if one.directory else one.repository,
             one.commit[:12] or "never",
-            one.address,
+            one.address or f"polls every {format_duration(one.poll_s)}",
             "disabled" if one.is_disabled else "active, rehearses" if one.rehearse else "active",
         ]
         for one in reply.webhooks
@@ -152,3 +169,9 @@ def _show(reply: "WebhooksReply", console: "Console") -> None:
     for one in reply.webhooks:
         if one.is_disabled:
             console.note(f"{one.id} is disabled because {one.created_by} lost access; see `orca webhook enable`")
+        if one.fetch_error:
+            console.note(clean(f"{one.id}: cannot read {one.branch}: {one.fetch_error}"), "red")
+        if one.error:
+            console.note(clean(f"{one.id}: failed to deploy {one.head[:12]}: {one.error}"), "red")
+        for warning in one.warnings:
+            console.note(clean(f"{one.id}: warning: {warning}"), "yellow")

@@ -1,6 +1,8 @@
-"""A local git server that serves a directory of repositories with `git http-backend`."""
+"""A local git server that serves a directory of repositories with `git http-backend`, and LFS objects."""
 
 import contextlib
+import hashlib
+import json
 import os
 import subprocess
 from base64 import b64encode
@@ -11,12 +13,26 @@ from threading import Thread
 
 
 class GitHost(ThreadingHTTPServer):
-    """An empty `password` allows anonymous access. `fetched` counts the fetches. `before_fetch` is called once."""
+    """An empty `password` allows anonymous access. `fetched` counts the fetches. `before_fetch` is called once.
+
+    `redirects` maps the start of a path to a URL. The LFS API sends clients to the host `objects_at`.
+    """
 
     root: Path
     password = ""
     fetched = 0
     before_fetch = None
+    has_protocol_2 = True
+    objects_at = None
+    redirects: dict[str, str]
+    authorizations: list[str | None]
+
+    def store(self, content: bytes) -> str:
+        """Store an LFS object and return its pointer."""
+        oid = hashlib.sha256(content).hexdigest()
+        (self.root / "lfs-objects").mkdir(exist_ok=True)
+        (self.root / "lfs-objects" / oid).write_bytes(content)
+        return f"version https://git-lfs.github.com/spec/v1\noid sha256:{oid}\nsize {len(content)}\n"
 
     def address(self, name: str) -> str:
         return f"http://127.0.0.1:{self.server_address[1]}/{name}"
@@ -35,13 +51,29 @@ class _Handler(BaseHTTPRequestHandler):
         self._serve(self.rfile.read(int(self.headers.get("content-length", 0))))
 
     def _serve(self, body: bytes) -> None:
+        self.server.authorizations.append(self.headers.get("authorization"))
         expected = "Basic " + b64encode(f"oauth2:{self.server.password}".encode()).decode()
+        moved = next((start for start in self.server.redirects if self.path.startswith(start)), None)
         if self.server.password and self.headers.get("authorization") != expected:
-            self.send_response(401)
-            self.send_header("www-authenticate", "Basic")
-            self.send_header("content-length", "0")
-            self.end_headers()
-            return
+            self._respond(401, {"www-authenticate": "Basic"})
+        elif moved is not None:
+            self._respond(307, {"location": self.server.redirects[moved] + self.path.removeprefix(moved)}, b"moved")
+        elif self.path.endswith("/info/lfs/objects/batch"):
+            offers = [self._offer(wanted) for wanted in json.loads(body)["objects"]]
+            fields = {"content-type": "application/vnd.git-lfs+json"}
+            self._respond(200, fields, json.dumps({"objects": offers}).encode())
+        elif self.path.startswith("/lfs-objects/"):
+            self._respond(200, {}, (self.server.root / self.path[1:]).read_bytes())
+        else:
+            self._serve_git(body)
+
+    def _offer(self, wanted: dict) -> dict:
+        path = f"lfs-objects/{wanted['oid']}"
+        if not (self.server.root / path).exists():
+            return {**wanted, "error": {"code": 404, "message": "no such object"}}
+        return {**wanted, "actions": {"download": {"href": (self.server.objects_at or self.server).address(path)}}}
+
+    def _serve_git(self, body: bytes) -> None:
         if (call := self.server.before_fetch) is not None:
             self.server.before_fetch = None
             call()
@@ -56,12 +88,15 @@ class _Handler(BaseHTTPRequestHandler):
             "REQUEST_METHOD": self.command,
             "CONTENT_TYPE": self.headers.get("content-type", ""),
             "HTTP_CONTENT_ENCODING": self.headers.get("content-encoding", ""),
-            "GIT_PROTOCOL": self.headers.get("git-protocol", ""),
+            "GIT_PROTOCOL": self.headers.get("git-protocol", "") if self.server.has_protocol_2 else "",
         }
-        done = subprocess.run(["git", "http-backend"], input=body, env=environ, stdout=subprocess.PIPE, check=True)
+        done = subprocess.run(["git", "http-backend"], input=body, env=environ, stdout=subprocess.PIPE, check=False)
         head, _, content = done.stdout.partition(b"\r\n\r\n")
         fields = dict(line.split(": ", 1) for line in head.decode().splitlines())
-        self.send_response(int(fields.pop("Status", "200").split()[0]))
+        self._respond(int(fields.pop("Status", "200").split()[0]), fields, content)
+
+    def _respond(self, status: int, fields: dict[str, str], content: bytes = b"") -> None:
+        self.send_response(status)
         for name, value in fields.items():
             self.send_header(name, value)
         self.send_header("content-length", str(len(content)))
@@ -74,7 +109,9 @@ def git_host(root: Path) -> Iterator[GitHost]:
     """Serve the repositories below `root`."""
     with GitHost(("127.0.0.1", 0), _Handler) as host:
         host.root = root
-        thread = Thread(target=host.serve_forever)
+        host.redirects = {}
+        host.authorizations = []
+        thread = Thread(target=host.serve_forever, args=(0.02,))
         thread.start()
         try:
             yield host

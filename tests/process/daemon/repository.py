@@ -39,11 +39,12 @@ class Repository:
 
     path: Path
     is_new: bool = True
+    object_format: str = "sha1"
 
     def __post_init__(self) -> None:
         if self.is_new:
             self.path.mkdir()
-            self.git("init", "--quiet", "--initial-branch=main")
+            self.git("init", "--quiet", "--initial-branch=main", f"--object-format={self.object_format}")
 
     def run(self, *args: str, more: dict[str, str] | None = None) -> Pushed:
         """Run `git ARGS`."""
@@ -74,6 +75,14 @@ class Repository:
         self.git("add", "--all")
         self.git("commit", "--quiet", "--allow-empty", "--message", subject)
         return self.git("rev-parse", "HEAD")
+
+    def add_submodule(self, path: str, url: str, inner: "Repository", **settings: str) -> str:
+        """Commit the head of `inner` as a submodule, without cloning it."""
+        (self.path / path).mkdir(parents=True)
+        for key, value in {"path": path, "url": url, **settings}.items():
+            self.git("config", "--file", ".gitmodules", "--", f"submodule.v1.{path}.{key}", value)
+        self.git("update-index", "--add", "--cacheinfo", "160000", inner.git("rev-parse", "HEAD"), path)
+        return self.commit({})
 
     def push(self, node: Node, *args: str, project: str = "shop", token: str = "") -> Pushed:
         """Push `main`, or the given refs, to the node. A token is sent the way CI would send it."""

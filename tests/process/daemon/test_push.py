@@ -69,7 +69,7 @@ def test_every_push_is_deployed(node: Node, repository: Repository) -> None:
     assert response(node) == "second"
 
     # Pushing an older commit needs no force, and pushing the same commit restores a removed service.
-    repository.push(node, f"{first}:refs/heads/main").good()
+    repository.push(node, "HEAD~1:main").good()
     assert response(node) == "module"
     node.cli("rm", "--yes", "shop/hello").good()
     repository.push(node, f"{first}:refs/heads/main").good()
@@ -162,9 +162,14 @@ def test_only_main_and_master_are_deployed(node: Node, repository: Repository) -
     output = repository.push(node, "feature").rejected()
     assert "cannot deploy branch feature: only main or master" in output
     assert "git push REMOTE feature:main" in output
-    assert "received several branches" in repository.push(node, "main", "feature").rejected()
+    repository.commit({"hello.wat": HELLO_WAT.replace("nmodule", "nsecond")})
     repository.git("tag", "--annotate", "v1", "--message", "one")
-    repository.push(node, "main", "v1").good()
+    assert "only main is deployed" in repository.push(node, "feature:master", "main", "feature", "v1").good()
+    assert response(node) == "second"
+    repository.git("tag", "--annotate", "v0", "--message", "zero", "feature")
+    repository.push(node, "v0:main").good()
+    assert response(node) == "module"
+    assert "received no branch" in repository.push(node, ":main").rejected()
     assert "received no branch" in repository.push(node, "v1").rejected()
 
 
@@ -227,11 +232,31 @@ def test_push_to_a_locked_project_needs_the_lock_id(node: Node, repository: Repo
 
 
 def test_shallow_clone_can_be_pushed(node: Node, repository: Repository, tmp_path: Path) -> None:
-    repository.commit({"more": "1"})
+    repository.commit({"hello.wat": HELLO_WAT.replace("nmodule", "nsecond")}, "only in the shallow clone")
     repository.git("clone", "--quiet", "--depth=1", f"file://{repository.path}", str(tmp_path / "ci"))
     shallow = Repository(tmp_path / "ci", is_new=False)
-    shallow.push(node).good()
+    shallow.git("checkout", "--quiet", "--detach")
+    shallow.push(node, "HEAD:main", project="ci").good()
+    assert response(node) == "second"
+
+    # The node has never received this commit, although it has deployed its child.
+    repository.push(node, "HEAD~1:main", project="ci").good()
     assert response(node) == "module"
+
+
+def test_push_deploys_a_directory_and_warns_of_submodules_and_lfs_files(node, repository, tmp_path):
+    theme = Repository(tmp_path / "theme")
+    theme.commit({})
+    repository.add_submodule("theme", "../theme", theme)
+    (repository.path / "outside").symlink_to(repository.path)
+    pointer = f"version https://git-lfs.github.com/spec/v1\noid sha256:{'a' * 64}\nsize 5\n"
+    second = HELLO_WAT.replace("nmodule", "nsecond")
+    repository.commit({"app/service.toml": SERVICE, "app/hello.wat": second, "app/logo.png": pointer})
+    output = repository.push(node, "--push-option=directory=app/").good()
+    assert "warning: theme is a submodule" in output
+    assert "only pointers: app/logo.png" in output
+    assert response(node) == "second"
+    assert "has no directory 'outside'" in repository.push(node, "--push-option=directory=outside").rejected()
 
 
 def test_git_remote_helper_connects_to_the_same_node_as_the_cli(
@@ -241,6 +266,15 @@ def test_git_remote_helper_connects_to_the_same_node_as_the_cli(
     repository.git("remote", "add", "orca", "orca::shop")
     output = repository.run("push", "orca", "main", more=found).good()
     assert "remote: shop/hello is healthy" in output
+
+    newer = Repository(tmp_path / "newer", object_format="sha256")
+    newer.git("lfs", "install", "--local")
+    newer.git("lfs", "track", "*.png")
+    newer.commit({"service.toml": SERVICE, "hello.wat": HELLO_WAT.replace("nmodule", "nsecond"), "logo.png": "1"})
+    assert "repeat it with --no-verify" in newer.run("push", "orca::shop", "main", more=found).rejected()
+    assert "only pointers: logo.png" in newer.run("push", "--no-verify", "orca::shop", "main", more=found).good()
+    assert response(node) == "second"
+
     viewer = found | {"ORCA_TOKEN": token(node, "--role", "viewer")}
     repository.commit({"more": "1"})
     assert "is a viewer, but this requires a deployer" in repository.run("push", "orca", "main", more=viewer).rejected()

@@ -1,4 +1,4 @@
-"""Git webhooks: a signed request deploys the branch once."""
+"""Git webhooks: a signed request or a poll deploys the branch."""
 
 import base64
 import hashlib
@@ -10,8 +10,10 @@ from pathlib import Path
 
 import pytest
 
+from node.services.git.webhook_payloads import KEPT_BYTES_MAX
 from tests.process.daemon.git_host import GitHost, git_host
 from tests.process.daemon.repository import Repository
+from tests.process.daemon.test_push import BROKEN_WAT
 from tests.support.daemon import Node
 from tests.support.http_client import Reply, fetch
 from tests.support.service_files import HELLO_WAT, module
@@ -77,25 +79,86 @@ def response(node: Node) -> str:
     return node.through_proxy("/hello", host=DOMAIN).text.strip()
 
 
-def test_signed_webhook_deploys_changes_and_a_repeat_deploys_nothing(
+def outcome_of(node: Node, action) -> str:
+    """Return the event of the deploy that `action` causes."""
+
+    def outcomes():
+        return [event["message"] for event in node.events() if event["kind"].startswith("webhook.")]
+
+    before = len(outcomes())
+    action()
+    (message,) = until(lambda: outcomes()[before:], "the deploy has ended")
+    return message
+
+
+def test_signed_webhook_deploys_the_head_unless_it_is_running(
     hook: Hook, repository: Repository, host: GitHost
 ) -> None:
     node = hook.node
-    before = len(events(node, "webhook.deployed"))
     commit = repository.commit({"hello.wat": HELLO_WAT.replace("nmodule", "nsecond")})
-    assert hook.call().status == 202
-    until(lambda: len(events(node, "webhook.deployed")) > before, "the branch is deployed")
+    assert commit[:12] in outcome_of(node, hook.call)
     assert response(node) == "second"
     assert commit[:12] in node.cli("webhook").good().out
     assert "webhook:shop" in node.cli("audit").good().out
 
+    def call_and_wait(ref):
+        fetched = host.fetched
+        assert hook.call(ref).status == 202
+        until(lambda: host.fetched > fetched, "the node reads the branch")
+
+    # A node handles the calls of one webhook in turn, so each one has ended when the next reads the branch.
+    too_large = "refs/heads/" + "x" * KEPT_BYTES_MAX
+    before = len(events(node, "webhook.deployed"))
+    call_and_wait("refs/heads/main")
+    call_and_wait(too_large)
     node.cli("rollback", "shop/hello").good()
-    fetched = host.fetched
-    assert hook.call().status == 202
-    until(lambda: host.fetched > fetched, "the node fetches again")
-    hook.call()
+    call_and_wait(too_large)
+    call_and_wait(too_large)
     assert response(node) == "module"
-    assert len(events(node, "webhook.deployed")) == before + 1
+    outcome_of(node, hook.call)
+    assert response(node) == "second"
+
+    node.cli("deploy", "--project", "shop", node.file("service.toml", SERVICE)).good()
+    outcome_of(node, hook.call)
+    assert response(node) == "second"
+    assert len(events(node, "webhook.deployed")) == before + 2
+
+
+def test_reset_to_the_last_good_commit_deploys_it(hook: Hook, repository: Repository) -> None:
+    node = hook.node
+    outcome_of(node, hook.call)
+    bad = repository.commit({"hello.wat": BROKEN_WAT, "service.toml": SERVICE + '[service.deploy]\ndeadline = "1s"\n'})
+    assert "failed to deploy" in outcome_of(node, hook.call)
+    assert f"shop: failed to deploy {bad[:12]}: " in node.cli("webhook").good().err
+
+    repository.git("reset", "--hard", "HEAD~1")
+    assert "deployed main" in outcome_of(node, hook.call)
+    assert node.cli("webhook").good().err == ""
+    assert response(node) == "module"
+
+
+def test_poll_deploys_a_directory_with_submodules_and_lfs_files(hook, repository, host, tmp_path):
+    node, modules = hook.node, Repository(tmp_path / "modules")
+    modules.commit({"hello.wat": host.store(HELLO_WAT.replace("nmodule", "npolled").encode())})
+    repository.add_submodule("apps/shop/lib", "../../modules", modules)
+    service = SERVICE.replace("hello.wat", "lib/hello.wat")
+    repository.commit({"apps/shop/service.toml": service})
+    create = ("webhook", "create", host.address("shop/.git"), "--name", "poll", "--project", "shop")
+    assert "invalid directory" in node.cli(*create, "--poll", "5s", "--directory", "../x").err
+    assert "invalid poll interval" in node.cli(*create, "--poll", "1s").err
+
+    options = ("--poll", "5s", "--directory", "apps/shop", "--credentials", "git")
+    assert "poll: deployed" in outcome_of(node, lambda: node.cli(*create, *options).good())
+    assert response(node) == "polled"
+    assert fetch(node.ingress, "POST", "/.well-known/orca/poll", headers={"host": "other.localhost"}).status == 404
+
+    repository.git("rm", "apps/shop/service.toml")
+    compose = "services:\n  hello: {x-orca: {module: lib/hello.wat}, environment: [A=$UNSET]}\n"
+    message = outcome_of(node, lambda: repository.commit({"apps/shop/compose.yaml": compose}))
+    assert "poll: deployed" in message
+    assert "UNSET" in message.partition("; warning: ")[2]
+    assert "UNSET" in node.cli("webhook").good().err.partition("poll: warning: ")[2]
+    node.cli("webhook", "rm", "poll").good()
 
 
 def test_unsigned_webhook_does_nothing(hook: Hook, host: GitHost) -> None:
@@ -112,8 +175,7 @@ def test_unsigned_webhook_does_nothing(hook: Hook, host: GitHost) -> None:
 
 def test_deploy_that_fails_is_an_event_and_an_alert(hook: Hook, repository: Repository, host: GitHost) -> None:
     repository.commit({"service.toml": SERVICE + "replica = 2\n"})
-    assert hook.call().status == 202
-    (failure,) = until(lambda: events(hook.node, "webhook.failed"), "the failure is reported")
+    failure = outcome_of(hook.node, hook.call)
     assert failure.startswith("shop: failed to deploy main of http://")
     assert "replica" in failure
     assert "webhook-failed" in hook.node.cli("alerts").good().out

@@ -426,6 +426,7 @@ OF_TRUST: list[Drawn] = [
         **STAMP,
     ),
     st.builds(SettleWebhook, webhook=WEBHOOKS, commit=TEXTS, **STAMP),
+    st.builds(SettleWebhook, webhook=WEBHOOKS, commit=TEXTS, error=TEXTS, warnings=few(TEXTS), **STAMP),
     st.builds(EnableWebhook, webhook=WEBHOOKS, projects=few(TEXTS), **STAMP),
     st.builds(RemoveWebhook, webhook=WEBHOOKS, **STAMP),
 ]

@@ -62,6 +62,30 @@ def test_webhook_records_its_last_deploy() -> None:
     assert cluster.state.webhooks[HOOK].commit == "abc"
 
 
+@pytest.mark.parametrize("schema", [6, 7])
+def test_polls_and_outcomes_need_schema_7(schema):
+    cluster = with_secrets()
+    cluster.state.nodes["n-1"] = msgspec.structs.replace(cluster.state.nodes["n-1"], schema=schema)
+    cluster.state.schema = schema
+    done(cluster, CreateWebhook, **FIELDS)
+    done(cluster, SettleWebhook, webhook=HOOK, commit="good")
+    polled = {**FIELDS, "webhook": "h2", "domain": "", "poll_s": 60}
+    failure = {"webhook": HOOK, "commit": "bad", "error": "it crashes", "warnings": ("careful",)}
+    if schema == 6:
+        assert cluster.state.webhooks[HOOK].head == ""
+        refused(cluster, "not_available", CreateWebhook, **polled)
+        refused(cluster, "not_available", SettleWebhook, **failure)
+        return
+
+    done(cluster, CreateWebhook, **polled)
+    done(cluster, SettleWebhook, **failure)
+    done(cluster, SettleWebhook, webhook=HOOK, commit="", error="down")
+    hook = cluster.state.webhooks[HOOK]
+    assert (hook.commit, hook.head, hook.error, hook.fetch_error) == ("good", "bad", "it crashes", "down")
+    assert hook.warnings == ("careful",)
+    refused(cluster, "invalid_request", SettleWebhook, webhook=HOOK, commit="bad", warnings=("many",) * 21)
+
+
 @pytest.mark.parametrize("schema", [1, 2])
 def test_revoking_a_token_disables_only_its_webhooks_and_only_from_schema_2(schema):
     cluster = with_secrets()

@@ -118,7 +118,7 @@ function webhookTable({ webhooks }) {
     CREATED,
     removalColumn("Remove", actions.confirmRemoveWebhook),
   ];
-  return table(columns, webhooks, empty("No webhooks", withCode("See orca/docs/deploys.md#deploy-from-a-git-host")));
+  return table(columns, webhooks, empty("No webhooks", withCode("See orca/docs/git.md#deploy-from-a-git-host")));
 }
 
 export default component([], () => {

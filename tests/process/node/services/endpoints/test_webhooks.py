@@ -87,7 +87,8 @@ async def test_limited_token_neither_learns_nor_uses_what_other_projects_have(se
     assert b"none of your services" in (await served.call("blog", "PUT", "new", domain=HOOK.domain)).body
 
 
-async def test_webhook_that_rehearses_is_refused_while_a_node_would_not(served: Served) -> None:
-    reply = await served.call("shop", "PUT", "new", domain=HOOK.domain, rehearse=True)
+@pytest.mark.parametrize("setting", [{"rehearse": True}, {"poll_s": 60}, {"directory": "app"}])
+async def test_setting_is_refused_while_a_node_would_ignore_it(served: Served, setting) -> None:
+    reply = await served.call("shop", "PUT", "new", domain=HOOK.domain, **setting)
     assert b"once every node is upgraded" in reply.body
     assert served.control.secrets.values == {HOOK.secret: b"first"}

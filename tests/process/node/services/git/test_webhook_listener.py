@@ -1,23 +1,29 @@
 """A failed webhook deploy is an event, and the node keeps running."""
 
-import subprocess
 from pathlib import Path
 
 import pytest
 import structlog.testing
 import trio
+from msgspec.structs import replace
 
 from consensus.state.records import WebhookRecord
-from node.services.git import fetch_and_deploy
-from node.services.git.fetch_and_deploy import check_source
+from consensus.state.schema_gates import SchemaGate
+from node.core.proposer import Proposer
+from node.services.git import webhook_deployer
+from node.services.git.fetch_and_deploy import check_source, push_options
 from node.services.git.push_receiver import PushReceiver
+from node.services.git.remote_checkout import RemoteCheckout
+from node.services.git.webhook_deployer import WebhookDeployer
 from node.services.git.webhook_listener import WebhookListener
 from orca.cli.git_hook import parse_push_options
-from orca.errors import InvalidRequestError
+from orca.errors import DeployFailedError, ForbiddenError, InvalidRequestError
 from orca.model.event import EventKind, Severity
 from orca.model.ids import ProjectName, SecretId, WebhookId
 from orca.model.units import WallMs
+from tests.support.consensus.desired_state import make_spec
 from tests.support.node.scheduling import Admitted
+from tests.unit.consensus.state.test_secret_users import cluster_with
 
 HOOK = WebhookRecord(
     id=WebhookId("shop"),
@@ -32,6 +38,10 @@ HOOK = WebhookRecord(
 )
 
 
+async def begin_deploy():
+    return 0
+
+
 @pytest.mark.parametrize("odd", ["\0", "\x1b", "\x7f", "é", " ", "@"])
 def test_address_is_printable_ascii(odd: str) -> None:
     check_source("https://[::1]:3000/~a/b%20c.git?x=1", "main")
@@ -43,7 +53,7 @@ def test_address_is_printable_ascii(odd: str) -> None:
     ("credentials", "said"), [(b"\xff", "shop/git is not valid UTF-8"), (b"token", "Not a directory")]
 )
 async def test_bad_credentials_or_a_failing_disk_fail_one_deploy(
-    tmp_path: Path, nursery: trio.Nursery, credentials: bytes, said: str
+    tmp_path: Path, nursery: trio.Nursery, monkeypatch, credentials: bytes, said: str
 ) -> None:
     world = Admitted()
     world.state.webhooks[HOOK.id] = HOOK
@@ -53,12 +63,16 @@ async def test_bad_credentials_or_a_failing_disk_fail_one_deploy(
     async def value(secret: SecretId) -> bytes:
         return credentials
 
+    async def read_head(*_):
+        return "abc"
+
     def record(kind: EventKind, message: str, severity: Severity = Severity.INFO, subject="") -> None:
         assert subject == HOOK.id
         tell.send_nowait((kind, message))
 
-    receiver = PushReceiver(tmp_path / "file" / "git", world, None, None, pack_bytes_max=1)
-    webhooks = WebhookListener(world, world, world, receiver, value=value, record=record, egress=None)
+    monkeypatch.setattr(RemoteCheckout, "head", read_head)
+    receiver = PushReceiver(tmp_path / "file" / "git", world, None, begin_deploy, pack_bytes_max=1)
+    webhooks = WebhookListener(WebhookDeployer(Proposer(world, world, world), receiver, value, record, None))
     await nursery.start(webhooks.run)
     for _ in range(2):
         with structlog.testing.capture_logs():  # rendering the traceback would take seconds
@@ -69,18 +83,61 @@ async def test_bad_credentials_or_a_failing_disk_fail_one_deploy(
 
 
 @pytest.mark.parametrize(("prune", "rehearse"), [(False, False), (False, True), (True, True)])
-async def test_hook_gets_the_options_of_the_webhook(tmp_path, monkeypatch, prune, rehearse):
-    seen = []
+def test_hook_gets_the_options_of_the_webhook(prune, rehearse):
+    hook = replace(HOOK, prune=prune, rehearse=rehearse, directory="apps/a=b")
+    options, directory = parse_push_options(push_options(hook, "abc fix"))
+    assert (options.prune, options.rehearsal is not None) == (prune, rehearse)
+    assert (options.note, directory) == ("abc fix", "apps/a=b")
 
-    async def run_hook(command, *, env, **_):
-        seen.append(parse_push_options(env))
-        return subprocess.CompletedProcess(command, 0)
 
-    async def serve_as(_caller, _path, *, task_status):
-        task_status.started()
+async def test_poll_tries_each_head_once_and_reports_an_outage_once(tmp_path, monkeypatch):
+    world = Admitted()
+    with_secret = cluster_with(HOOK.secret).state
+    world.state.secrets, world.state.data_keys = with_secret.secrets, with_secret.data_keys
+    world.state.nodes.update(with_secret.nodes)
+    world.state.schema = SchemaGate.WEBHOOK_SOURCES
+    world.state.nodes = {key: replace(node, schema=world.state.schema) for key, node in world.state.nodes.items()}
+    world.state.webhooks[HOOK.id] = replace(HOOK, credentials=None)
+    head, deployed, events = "good", [], []
 
-    monkeypatch.setattr(fetch_and_deploy, "run_program", run_hook)
-    receiver = PushReceiver(tmp_path, None, serve_as, None, pack_bytes_max=1)
-    branch = fetch_and_deploy.RemoteBranch(receiver, "shop", HOOK.repository, "main", "")
-    await branch.deploy("abc", "shop", None, prune=prune, rehearse=rehearse)
-    assert [(options.prune, options.rehearsal is not None) for options in seen] == [(prune, rehearse)]
+    async def read_head(*_):
+        if not head:
+            raise ForbiddenError("down")
+        return head
+
+    async def deploy_commit(_receiver, _hook, _source, commit, *_):
+        deployed.append(commit)
+        if commit == "bad":
+            raise DeployFailedError("it crashes")
+
+    monkeypatch.setattr(RemoteCheckout, "head", read_head)
+    monkeypatch.setattr(webhook_deployer, "deploy_commit", deploy_commit)
+    receiver = PushReceiver(tmp_path, world, None, begin_deploy, pack_bytes_max=1)
+    deployer = WebhookDeployer(
+        Proposer(world, world, world), receiver, None, lambda kind, *_, **__: events.append(kind), None
+    )
+
+    async def poll(commit):
+        nonlocal head
+        head = commit
+        events.clear()
+        deployed.clear()
+        for _ in range(2):
+            if await deployer.has_news(deployer.current(HOOK)):
+                await deployer.deploy(deployer.current(HOOK), is_poll=True)
+        return deployed, events
+
+    assert await poll("good") == (["good"], [EventKind.WEBHOOK_DEPLOYED])
+    assert await poll("bad") == (["bad"], [EventKind.WEBHOOK_FAILED])
+    assert await poll("") == ([], [EventKind.WEBHOOK_FAILED])
+    assert await poll("bad") == ([], [])
+    assert await poll("good") == (["good"], [EventKind.WEBHOOK_DEPLOYED])
+    assert await poll("") == ([], [EventKind.WEBHOOK_FAILED])
+    assert await poll("good") == ([], [EventKind.WEBHOOK_DEPLOYED])
+
+    world.put(make_spec(project="shop"))
+    assert await poll("good") == ([], [])
+    await poll("")
+    assert await poll("good") == ([], [])
+    await deployer.deploy(deployer.current(HOOK), is_poll=False)
+    assert deployed == ["good"]
