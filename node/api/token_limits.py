@@ -232,7 +232,7 @@ LIMITS: Final = (
         fields={
             DeployRequest: "secrets credentials variables",
             ProjectVariables: "environment files variable_files is_complete",
-            Definition: "name template",
+            Definition: "name template kind",
             ServiceSpec: "env",
             FileSpec: "secret",
             TlsSpec: "certificate key",

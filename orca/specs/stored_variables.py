@@ -1,15 +1,15 @@
 """Combine the env files of a checkout with those that its project has stored. No I/O.
 
 One rule applies to every env file. A checkout *owns* a file that git does not have in that form. It is read as in
-Compose, and what differs from the commit is stored. A file that is missing, or is exactly as committed, is read with
-the stored lines after it. A push and a webhook own no file.
+Compose, and what differs from the commit is stored. A file that is missing, or is exactly as committed, is merged
+with the stored lines. A push and a webhook own no file.
 """
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
-from orca.model.sources.variables import DEFAULT_FILE, Definition, ProjectVariables, literal
+from orca.model.sources.variables import DEFAULT_FILE, Definition, LineKind, ProjectVariables, literal
 from orca.specs.budget import Budget
 from orca.specs.env_file import Assignment, EnvTextError, read_assignments
 
@@ -84,10 +84,7 @@ class VariableSources:
             return lines
 
         self.not_owned[key] = {line.name for line in lines}
-        stored = self.stored.files.get(key, ())
-        removed = {one.name for one in stored if one.template is None}
-        kept = [line for line in lines if line.name not in removed]
-        return [*kept, *map(_assignment, stored)]
+        return _merged(self.stored.files.get(key, ()), lines)
 
     def _own_lines(
         self, key: str, text: str, lines: Sequence[Assignment], *, is_raw: bool
@@ -106,13 +103,11 @@ class VariableSources:
         if committed == local:
             return None
 
-        # A line that git has too is left out, so that a later commit can change it. That is safe only if the line
-        # refers to no other, and no other has its name.
         counts = Counter(one.name for one in (*local, *committed))
-        shared = {one for one in committed if counts[one.name] == 2 and "$" not in (one.template or "")}
+        shared = {one for one in committed if counts[one.name] == 2}  # a name that is defined once in each
+        kept = [Definition(name=one.name, kind=LineKind.COMMITTED) if one in shared else one for one in local]
         removed = sorted(counts.keys() - {one.name for one in local})
-        changed = [one for one in local if one not in shared]
-        return (*changed, *(Definition(name=name, template=None) for name in removed))
+        return (*kept, *(Definition(name=name, kind=LineKind.REMOVED) for name in removed))
 
     def to_store(self) -> ProjectVariables:
         """Return what the project keeps after this load. Files that another of its deploys reads are left alone."""
@@ -147,7 +142,7 @@ class VariableSources:
 
 def _values(variables: ProjectVariables, keys: Sequence[str], environment: Mapping[str, str]) -> dict[str, str | None]:
     """Return the templates of the files `keys`, with `environment` on top."""
-    templates = {one.name: one.template for key in keys for one in variables.files.get(key, ())}
+    templates = {one.name: one.template for key in keys for one in variables.files.get(key, ()) if one.template}
     return templates | {name: literal(value) for name, value in environment.items()}
 
 
@@ -155,6 +150,30 @@ def _definition(line: Assignment) -> Definition:
     if line.written is None:
         return Definition(name=line.name, template=None)
     return Definition(name=line.name, template=literal(line.template) if line.is_literal else line.template)
+
+
+def _merged(stored: Sequence[Definition], committed: Sequence[Assignment]) -> list[Assignment]:
+    """Return the stored lines with those of the commit, each after the lines that it may refer to."""
+    by_name = {line.name: line for line in committed}
+    lines = []
+    for definition in stored:
+        if definition.kind is LineKind.OWN:
+            lines.append(_assignment(definition))
+        elif definition.kind is LineKind.COMMITTED and definition.name in by_name:
+            lines.append(by_name[definition.name])
+
+    # A line that the stored file does not know follows the one that precedes it in the commit.
+    known = {definition.name for definition in stored}
+    places = {line.name: index + 1 for index, line in enumerate(lines)}
+    following = {one.name for one in stored if one.kind is LineKind.COMMITTED} & places.keys()
+    place = min((places[name] - 1 for name in following), default=len(lines))
+    added: defaultdict[int, list[Assignment]] = defaultdict(list)
+    for line in committed:
+        if line.name in known:
+            place = max(place, places.get(line.name, 0))
+        else:
+            added[place].append(line)
+    return [*added[0], *(one for index, line in enumerate(lines, 1) for one in (line, *added[index]))]
 
 
 def _assignment(definition: Definition) -> Assignment:

@@ -1,9 +1,9 @@
 """One project is deployed from a workstation, a second checkout, a push and a webhook, and stays the same."""
 
+import contextlib
 import hashlib
 import hmac
 import json
-import stat
 
 import pytest
 
@@ -35,8 +35,12 @@ services:
     stop_grace_period: 1s
     x-orca: {{domain: {DOMAIN}}}
 """,
-    "Dockerfile": f'FROM {WEB_IMAGE}\nCOPY www /www\nCMD ["sh", "-ec", ". /etc/app/app.conf; httpd -f -p $PORT -h /www"]\n',
-    "www/cgi-bin/add": '#!/bin/sh\necho "$QUERY_STRING" >>/data/rows\nprintf "Content-Type: text/plain\\r\\n\\r\\nsaved"\n',
+    "Dockerfile": f"FROM {WEB_IMAGE}\nCOPY www /www\nCMD . /etc/app/app.conf && httpd -f -p $PORT -h /www\n",
+    "www/cgi-bin/add": """\
+#!/bin/sh
+echo "$QUERY_STRING" >>/data/rows
+printf 'Content-Type: text/plain\\r\\n\\r\\nsaved'
+""",
     "www/cgi-bin/show": """\
 #!/bin/sh
 printf 'Content-Type: text/plain\\r\\n\\r\\n'
@@ -138,7 +142,9 @@ def neighbour(cluster):
 @pytest.fixture(scope="module")
 def repository(cluster, shop):
     """The address of a git host that has the first checkout's commits."""
-    with git_host(shop.laptop.path("."), cluster.client.address, entered(f"/run/netns/{cluster.client.name}")) as host:
+    with contextlib.ExitStack() as stack:
+        with entered(f"/run/netns/{cluster.client.name}"):
+            host = stack.enter_context(git_host(shop.laptop.path("."), cluster.client.address))
         yield host.address("ann/.git")
 
 
@@ -148,9 +154,7 @@ def test_first_deploy_brings_its_directories_along(cluster, shop, repository):
     assert "./config is new" in said
     assert "(1 file, 8" in said
     shop.check()
-    (replica,) = cluster.ready_replicas(WEB)
-    mode = replica.host.docker("exec", replica.container["Id"], "stat", "-c", "%a", "/data/rows")
-    assert int(mode, 8) == stat.S_IRUSR | stat.S_IWUSR
+    assert cluster.orca("exec", WEB, "--", "ls", "-l", "/data/rows").out.startswith("-rw------- ")
     assert not any(host.path(shop.laptop.project).exists() for host in cluster.hosts)
     shop.hook = shop.laptop.json("webhook", "create", repository, "--project", "shop", "--domain", DOMAIN)
 

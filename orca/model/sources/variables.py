@@ -3,6 +3,7 @@
 They are stored as one secret, which no service can refer to. `orca.specs.stored_variables` applies them.
 """
 
+import enum
 from collections.abc import Mapping
 from typing import Final
 
@@ -20,11 +21,20 @@ def variables_secret(project: ProjectName) -> SecretId:
     return SecretId(project + SECRET_SUFFIX)
 
 
-class Definition(msgspec.Struct, frozen=True, kw_only=True):
-    """A line of an env file. `template` is the value before interpolation, or None for a bare name."""
+class LineKind(enum.Enum):
+    """How a line of a checkout's env file compares with the same file in git."""
+
+    OWN = "own"
+    COMMITTED = "committed"  # a later commit may change its value
+    REMOVED = "removed"  # only git has it
+
+
+class Definition(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """A line of an env file. Only an own line has a `template`, its value before interpolation, unless it is bare."""
 
     name: str
-    template: str | None
+    template: str | None = None
+    kind: LineKind = LineKind.OWN
 
     def __repr__(self) -> str:
         return f"Definition({self.name})"
@@ -66,17 +76,13 @@ class ProjectVariables(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=
         environment = dict(self.environment)
         definitions = list(self.files.get(path, ()))
         for name, value in values.items():
-            # The line keeps its place, because later lines may refer to it.
-            place = next((index for index, one in enumerate(definitions) if one.name == name), len(definitions))
+            # A line keeps its place, and a new one comes first, because other lines may refer to it.
+            place = next((index for index, one in enumerate(definitions) if one.name == name), 0)
             definitions = [one for one in definitions if one.name != name]
             if value is not None:
                 definitions.insert(place, Definition(name=name, template=literal(value)))
-
-            # From `environment`, the value also reaches the lines of a committed file, which are read first.
             if path in self.variable_files:
                 environment.pop(name, None)
-                if value is not None:
-                    environment[name] = value
         return replace(self, environment=environment, files={**self.files, path: tuple(definitions)})
 
 

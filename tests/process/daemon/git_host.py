@@ -35,7 +35,7 @@ class GitHost(ThreadingHTTPServer):
         return f"version https://git-lfs.github.com/spec/v1\noid sha256:{oid}\nsize {len(content)}\n"
 
     def address(self, name: str) -> str:
-        return f"http://127.0.0.1:{self.server_address[1]}/{name}"
+        return f"http://{self.server_address[0]}:{self.server_address[1]}/{name}"
 
 
 class _Handler(BaseHTTPRequestHandler):
@@ -105,9 +105,9 @@ class _Handler(BaseHTTPRequestHandler):
 
 
 @contextlib.contextmanager
-def git_host(root: Path) -> Iterator[GitHost]:
+def git_host(root: Path, address: str = "127.0.0.1") -> Iterator[GitHost]:
     """Serve the repositories below `root`."""
-    with GitHost(("127.0.0.1", 0), _Handler) as host:
+    with GitHost((address, 0), _Handler) as host:
         host.root = root
         host.redirects = {}
         host.authorizations = []

@@ -7,6 +7,7 @@ import trio
 
 from orca.cli.services.deploy_input import load_for_cluster
 from orca.cli.services.service_files import FileOptions
+from orca.model.sources.variables import ProjectVariables, VariablesReply
 from tests.support.docker_compose import write_files
 
 WEB, DB = "services: {web: {image: a}}\n", "services: {my_db: {image: '${UNSET:?}'}}\n"
@@ -14,6 +15,13 @@ WEB_TOML, DB_TOML = (f'[[service]]\nname = "{name}"\nimage = "a"\n' for name in 
 
 
 class Deployed:
+    @property
+    def about_sources(self):
+        return self
+
+    async def variables(self, _project):
+        return VariablesReply(variables=ProjectVariables(is_complete=True))
+
     async def services(self):
         return SimpleNamespace(
             services=[SimpleNamespace(id=f"shop/{one}", project="shop") for one in ("web", "my-db", "old")]
