@@ -31,6 +31,7 @@ nav:
       - production.md
   - "Guides: apps":
       - deploys.md
+      - git.md
       - updates.md
       - images.md
       - secrets.md

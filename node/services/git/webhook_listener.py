@@ -72,6 +72,7 @@ class WebhookListener:
 
     async def poll(self, changed: Wakeup, is_poller: Callable[[], bool]) -> None:
         """Poll while `is_poller`, until cancelled. `changed` is signalled when the state or the leader changes."""
+        self._polled.clear()  # after a restart of this task, none of its children is left
         async with trio.open_nursery() as nursery:
             while True:
                 heard = changed.count

@@ -25,6 +25,7 @@ ASYNC_PLACES = (
     "orca/http/",
     "orca/http.py",
     "orca/child_processes.py",
+    "orca/git_checkout.py",
     "orca/client/",
     "orca/commands/",
     "orca/repl/",
