@@ -91,8 +91,9 @@ def read_context(context: IO[bytes], build: ImageBuild) -> tuple[BuildSource, st
     frontends = (*named, *build.args.get("BUILDKIT_SYNTAX", "").split()[:1])
     if downloads or options.no_cache or options.no_cache_stages:
         return BuildSource("", bases, downloads, frontends), shared
-    ignored = (".",) if re.search(rb"\bgit\b", dockerfile) else (".", ".git")
-    kept = sorted(item for item in entries.items() if item[0].partition("/")[0] not in ignored)
+    # Submodules and additional contexts have a `.git` of their own.
+    ignored = {"."} if re.search(rb"\bgit\b", dockerfile) else {".", ".git"}
+    kept = sorted(item for item in entries.items() if ignored.isdisjoint(item[0].split("/")))
     # The digest is stored in the cluster, so it must reveal nothing about a secret. Docker's cache ignores them too.
     public = msgspec.structs.replace(
         options, secrets=dict.fromkeys(options.secrets, b""), ssh_keys={}, tags=(), cache_from=(), pull=False

@@ -24,6 +24,7 @@ def digest(files=(), *, mode=0o644, mtime=0, **options):
 
 def test_another_checkout_is_the_same_source():
     assert digest() == digest({".git/HEAD": b"x"}, mode=0o664, mtime=9)
+    assert digest() == digest({"submodule/.git": b"gitdir: x", ".orca-contexts/0/.git/HEAD": b"x"})
 
 
 def test_content_names_permissions_and_options_count():
