@@ -13,9 +13,8 @@ import trio
 
 from node.runtime.inode_marks import birth_ns, inode_generation
 from node.runtime.volume_identity import Fingerprint
+from orca.model.storage import COPIES
 
-COPIES: Final = ".orca-copies"
-"""The directory, or the suffix of its name, in which copies of a volume are staged."""
 PLACEHOLDERS: Final = frozenset({"lost+found", ".gitkeep", ".keep", ".gitignore", COPIES})
 """Entries that do not count as data."""
 

@@ -14,10 +14,11 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from node.runtime.bind_source_inspection import COPIES, PLACEHOLDERS
+from node.runtime.bind_source_inspection import PLACEHOLDERS
 from node.runtime.inode_marks import birth_ns, inode_generation
 from orca import safe_paths
 from orca.atomic_files import replace_file, sync_directory
+from orca.model.storage import COPIES
 from orca.safe_paths import Directory
 
 _INSTALLED: Final = "installed"

@@ -1,4 +1,4 @@
-"""Stream a build context as a tar archive, honoring `.dockerignore`.
+"""Stream a build context as a tar archive, without what `.dockerignore` excludes and without Orca's copies of volumes.
 
 Only names and sizes are kept in memory. File contents are read in chunks in a worker thread, at the receiver's pace.
 """
@@ -21,6 +21,7 @@ from orca.errors import InvalidRequestError, Problem
 from orca.image_build_fingerprint import read_source
 from orca.model.build import CONTEXTS_DIRECTORY, BuildSpec
 from orca.model.core_api_view import ImageBuild
+from orca.model.storage import COPIES
 from orca.specs.file_loader import read_bounded
 from orca.specs.text_decoding import SPEC_BYTES_MAX
 
@@ -41,7 +42,8 @@ def list_context(root: Path, dockerfile: str) -> list[tuple[str, os.stat_result]
     if not (root / dockerfile).is_file():
         raise InvalidRequestError(f"{root / dockerfile} does not exist", hint="set its path with build.dockerfile")
     rules = ignore_file(root, dockerfile)
-    return _list(root, rules, (posixpath.normpath(dockerfile), os.path.relpath(rules, root)))
+    linked_rules = os.path.relpath(os.path.realpath(rules), os.path.realpath(root))
+    return _list(root, rules, (posixpath.normpath(dockerfile), os.path.relpath(rules, root), linked_rules))
 
 
 def ignore_file(root: Path, dockerfile: str) -> Path:
@@ -56,32 +58,50 @@ def _check_directory(root: Path) -> None:
 
 
 def _list(root: Path, rules_path: Path, always: Collection[str] = ()) -> list[tuple[str, os.stat_result]]:
+    """List the entries that the rules include, the paths in `always`, and the directories above both."""
     _check_directory(root)
     rules = _read_rules(rules_path)
-    kept: list[tuple[str, os.stat_result]] = []
+    kept: dict[str, os.stat_result] = {}
     pending = [""]
     while pending:
-        parent = pending.pop()
+        directory = pending.pop()
         try:
-            with os.scandir(root / parent) as entries:
-                found = sorted(entries, key=lambda entry: entry.name)
+            for entry in _read_directory(root, directory, rules):
+                path = posixpath.join(directory, entry.name)
+                is_needed = any(f"{needed}/".startswith(f"{path}/") for needed in always)
+                is_included = is_needed or not rules.excludes(path)
+                if entry.is_dir(follow_symlinks=False) and (is_included or rules.may_include_below(path)):
+                    pending.append(path)
+                while is_included and path and path not in kept:
+                    kept[path] = (root / path).lstat()
+                    path = posixpath.dirname(path)
         except OSError as error:
-            raise InvalidRequestError(f"cannot read {root / parent}: {error.strerror}") from error
-        for entry in found:
-            path = f"{parent}/{entry.name}" if parent else entry.name
-            is_directory = entry.is_dir(follow_symlinks=False)
-            is_out = rules.excludes(path) and path not in always
-            holds_dockerfile = any(one.startswith(path + "/") for one in always)
-            if is_directory and (not is_out or rules.has_exceptions or holds_dockerfile):
-                pending.append(path)
-            if not is_out or holds_dockerfile:
-                kept.append((path, entry.stat(follow_symlinks=False)))
-    return sorted(kept, key=lambda item: item[0].split("/"))
+            raise InvalidRequestError(
+                f"cannot read {error.filename}: {error.strerror}",
+                hint=f"if the build does not need it, exclude it in {rules_path}",
+            ) from error
+
+    for path, status in kept.items():
+        if stat.S_ISREG(status.st_mode) and path not in always and rules.empties(path):
+            kept[path] = os.stat_result((*status[: stat.ST_SIZE], 0, *status[stat.ST_SIZE + 1 :]))
+    return sorted(kept.items(), key=lambda item: item[0].split("/"))
+
+
+def _read_directory(root: Path, directory: str, rules: IgnoreRules) -> list[os.DirEntry[str]]:
+    """List a directory without Orca's copies of volumes. An excluded one need not be readable. Raises OSError."""
+    try:
+        with os.scandir(root / directory) as entries:
+            # The rule that keeps `data` out of an image does not match the copies of `data` beside it.
+            return [entry for entry in entries if not entry.name.endswith(COPIES)]
+    except PermissionError:
+        if directory and rules.excludes(directory):
+            return []
+        raise
 
 
 def _read_rules(path: Path) -> IgnoreRules:
     try:
-        return IgnoreRules(read_bounded(path, SPEC_BYTES_MAX, "an ignore file").decode("utf-8-sig"))
+        return IgnoreRules(read_bounded(path, SPEC_BYTES_MAX, "an ignore file").decode(errors="replace"))
     except FileNotFoundError:
         return IgnoreRules("")
     except (OSError, ValueError) as error:

@@ -19,8 +19,12 @@ def request_of(build: BuildSpec) -> ImageBuild:
     """Return the request for `build`. A Dockerfile outside the context goes as text. Raises InvalidRequestError."""
     dockerfile, options = build.dockerfile, build.options
     if not (options.url or options.dockerfile_text):
-        root, path = (Path(os.path.realpath(one)) for one in (build.context, Path(build.context, dockerfile)))
-        if path.is_relative_to(root):
+        named = Path(build.context, dockerfile)
+        root = Path(os.path.realpath(build.context))
+        path = Path(os.path.realpath(named))
+        # A link's own name selects the ignore file, but the node would look for that of its target.
+        has_other_rules = named.is_symlink() and any(Path(f"{name}.dockerignore").exists() for name in (named, path))
+        if path.is_relative_to(root) and not has_other_rules:
             dockerfile = str(path.relative_to(root))
         else:
             dockerfile, options = "Dockerfile", msgspec.structs.replace(options, dockerfile_text=_read(path))

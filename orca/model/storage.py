@@ -16,6 +16,8 @@ from orca.model.job_derivation import is_run
 from orca.model.rollout_settings import DeployStrategy
 from orca.model.spec import ContainerImage, MountKind, MountSpec, ServiceSpec
 
+COPIES: Final = ".orca-copies"
+"""The directory, or the suffix of its name, in which copies of a volume are staged or set aside."""
 _SYSTEM_PATH: Final = re.compile(
     r"/|.*\.sock(et)?"
     r"|/(dev(?!/shm/)|proc|sys|(var/)?run(?!/media/)|(usr/)?lib/modules|usr/share/zoneinfo|tmp/\.X11-unix)(/.*)?"

@@ -17,7 +17,7 @@ from typing import Final
 from node.app_data.volumes.transfer.local_volumes import on_disk
 from node.app_data.volumes.transfer.rsync import child_process
 from node.mesh.length_prefixed_stream import FrameStream
-from node.runtime.bind_source_inspection import COPIES
+from orca.model.storage import COPIES
 from orca.model.units import WallMs
 from orca.safe_paths import Directory, UntrustedLinkError
 

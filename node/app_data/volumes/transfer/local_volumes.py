@@ -18,7 +18,7 @@ from consensus.state.volume_queries import slots_of
 from node.app_data.backups.volumes import VolumeData
 from node.app_data.volumes.start_check import is_emptied
 from node.app_data.volumes.transfer.messages import Storage
-from node.runtime.bind_source_inspection import COPIES, inspect_path
+from node.runtime.bind_source_inspection import inspect_path
 from node.runtime.bind_sources import BindSources
 from node.runtime.volume_directory import VolumeDirectory
 from node.runtime.volume_identity import Fingerprint, is_same_volume
@@ -27,7 +27,7 @@ from orca.child_processes import run_program
 from orca.errors import ConflictError, RuntimeUnavailableError
 from orca.model.ids import NodeId, ProjectName
 from orca.model.spec import RuntimeKind
-from orca.model.storage import local_volumes
+from orca.model.storage import COPIES, local_volumes
 from orca.safe_paths import Directory
 
 if TYPE_CHECKING:

@@ -20,9 +20,9 @@ import trio
 
 from node.app_data.volumes.transfer.local_volumes import on_disk
 from node.mesh.length_prefixed_stream import FrameStream
-from node.runtime.bind_source_inspection import COPIES
 from orca.child_processes import helper_process, kill_group, run_program
 from orca.errors import ConflictError, OrcaError
+from orca.model.storage import COPIES
 from orca.safe_paths import Directory
 
 CHUNK_BYTES: Final = 2**20

@@ -1,14 +1,17 @@
 """Packing of the build context, with ignore rules."""
 
 import io
+import os
 import tarfile
 from pathlib import Path
 
 import pytest
 
+from node.runtime.volume_directory import VolumeDirectory
 from orca.commands.build_context import context_chunks
 from orca.commands.dockerignore import IgnoreRules
 from orca.errors import InvalidRequestError
+from tests.support.docker_compose import write_files
 
 
 @pytest.mark.parametrize(
@@ -32,6 +35,12 @@ from orca.errors import InvalidRequestError
         ("docs/**", "docs/a/b", True),
         ("a.c", "abc", False),
         ("\\*", "x", False),
+        ("**.log", "deep/a.log", True),
+        ("a/../b", "b", True),
+        (" # note", "# note", True),
+        ("**/*.key\n!src", "src/a.key", True),
+        ("*\n**/*.key\n!src", "src/a.key", False),
+        ("*.log", "caf\udce9.log", True),
     ],
 )
 def test_ignore_rules_hold_as_the_builder_documents_them(rules: str, path: str, is_out: bool) -> None:
@@ -83,7 +92,7 @@ async def test_context_that_cannot_be_used_is_named(tmp_path: Path) -> None:
         await tar_of(tmp_path)
     (tmp_path / "Dockerfile").touch()
     (tmp_path / ".dockerignore").write_text("[ab\n")
-    with pytest.raises(InvalidRequestError, match="missing ]"):
+    with pytest.raises(InvalidRequestError, match="line 1: invalid pattern"):
         await tar_of(tmp_path)
     with pytest.raises(InvalidRequestError, match="not a directory"):
         await tar_of(tmp_path / "nowhere")
@@ -99,9 +108,48 @@ def test_ignore_pattern_with_many_wildcards_does_not_backtrack(pattern: str, pat
 
 @pytest.mark.parametrize(
     ("text", "line"),
-    [("a\n" * 5001, 5001), ("a\n" + "b" * 2**17, 2), ("a\n\n[z-a]", 3)],
-    ids=["count", "size", "range"],
+    [("a\n" * 5001, 5001), ("a\n" + "b" * 2**17, 2), ("a\n\n[z-a]", 3), ("a\n!", 2), ("a\\", 1), ("# a\r.env\r", 1)],
+    ids=["count", "size", "range", "empty exception", "backslash", "carriage returns"],
 )
 def test_unusable_ignore_file_is_rejected_with_its_line(text: str, line: int) -> None:
     with pytest.raises(ValueError, match=f"line {line}:"):
         IgnoreRules(text)
+
+
+async def test_ignore_file_in_another_encoding_is_rejected_unless_only_comments_differ(tmp_path: Path) -> None:
+    write_files(tmp_path, {"Dockerfile": "", ".env": ""})
+    rules = tmp_path / ".dockerignore"
+    rules.write_bytes("# clé\n.env\n".encode("latin-1"))
+    assert (await tar_of(tmp_path)).getnames() == [".dockerignore", "Dockerfile"]
+    for content in (".env\n".encode("utf-16"), "clé\n".encode("latin-1")):
+        rules.write_bytes(content)
+        with pytest.raises(InvalidRequestError, match="line 1: save the file as UTF-8"):
+            await tar_of(tmp_path)
+
+
+@pytest.mark.parametrize("rules", ["data\napp.db\nvar/db\n", "data\napp.db\nvar/db\n!**/.*\n"])
+async def test_copies_of_volumes_are_never_sent(tmp_path: Path, rules: str) -> None:
+    write_files(tmp_path, {"Dockerfile": "", ".dockerignore": rules})
+    write_files(tmp_path, dict.fromkeys(("data/rows", "app.db", "var/db/rows", ".orca-copies/move/0/rows"), "rows"))
+    for volume in ("data", "app.db", "var/db"):
+        directory = VolumeDirectory(tmp_path / volume)
+        assert directory.set_aside("history")
+        (directory.stage("move", "0") / "rows").write_text("rows")
+    assert (await tar_of(tmp_path)).getnames() == [".dockerignore", "Dockerfile", "var"]
+
+
+@pytest.mark.parametrize("exception", ["!/log/.keep", "!**/.keep"])
+async def test_only_an_excluded_directory_may_be_unreadable(tmp_path: Path, monkeypatch, exception: str) -> None:
+    def scandir(path):  # root may read everything
+        if path.name == "pgdata":
+            raise PermissionError(13, "Permission denied", str(path))
+        return real_scandir(path)
+
+    write_files(tmp_path, {"Dockerfile": "", "log/.keep": "", "log/today": "", "pgdata/PG_VERSION": ""})
+    real_scandir = os.scandir
+    monkeypatch.setattr(os, "scandir", scandir)
+    with pytest.raises(InvalidRequestError, match="pgdata: Permission denied"):
+        await tar_of(tmp_path)
+
+    (tmp_path / ".dockerignore").write_text(f"/pgdata\n/log/*\n{exception}\n")
+    assert (await tar_of(tmp_path)).getnames() == [".dockerignore", "Dockerfile", "log", "log/.keep"]
