@@ -14,20 +14,12 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import IO, Final
 
-import msgspec
-
 from orca.errors import InvalidRequestError
+from orca.model.replica_path import Placement
 from orca.safe_paths import Directory
 
 _DIRECTORY: Final = os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC
 _Parts = tuple[str, ...]
-
-
-class Placement(msgspec.Struct, frozen=True):
-    """The source becomes `name` in `directory`. Without a name, its contents go into `directory` itself."""
-
-    directory: str
-    name: str
 
 
 def extract(archive: IO[bytes], placement: Placement, *, has_root: bool, keeps_owner: bool) -> list[str]:

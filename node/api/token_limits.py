@@ -114,7 +114,8 @@ LIMITS: Final = (
         "Deploy, plan, push, scale, stop, restart, promote, roll back and remove them, and lock their project",
         fields={
             DeployRequest: "specs prune keep note lock keep_images has_secret_values builds ticket host_binds "
-            "rehearsal",
+            "rehearsal seeds",
+            Seed: "digest archive",  # it fills only a bind mount, which is denied
             RehearsalRequest: "check downtime_s",
             ServiceSpec: "name project source ports routes restart stop_timeout_s drain_timeout_s ingress labels "
             "disconnect deploy depends_on log schedule singleton backup postgres network files updates",
@@ -342,8 +343,6 @@ LIMITS: Final = (
         "`use_api_socket`, and `gpus` that are shared instead of reserved",
         fields={
             ServiceSpec: "mounts",
-            DeployRequest: "seeds",
-            Seed: "digest archive",
             MountOptions: "driver driver_options propagation",
             ContainerOptions: "devices device_cgroup_rules use_api_socket gpus",
             DeviceRequest: "driver count device_ids capabilities options",

@@ -24,3 +24,10 @@ class ReplicaPath(msgspec.Struct, frozen=True, kw_only=True):
 
     kind: ReplicaPathKind
     link_target: str = ""
+
+
+class Placement(msgspec.Struct, frozen=True):
+    """The source becomes `name` in `directory`. Without a name, its contents go into `directory` itself."""
+
+    directory: str
+    name: str

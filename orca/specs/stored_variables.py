@@ -165,7 +165,7 @@ def _merged(stored: Sequence[Definition], committed: Sequence[Assignment]) -> li
     # A line that the stored file does not know follows the one that precedes it in the commit.
     known = {definition.name for definition in stored}
     places = {line.name: index + 1 for index, line in enumerate(lines)}
-    following = {one.name for one in stored if one.kind is LineKind.COMMITTED} & places.keys()
+    following = [one.name for one in stored if one.kind is LineKind.COMMITTED and one.name in places]
     place = min((places[name] - 1 for name in following), default=len(lines))
     added: defaultdict[int, list[Assignment]] = defaultdict(list)
     for line in committed:

@@ -48,6 +48,7 @@ echo "$SECRET_KEY $ADMIN_PASSWORD" $(cat /data/rows)
 """,
     "config/app.conf": "PORT=80\n",
     ".gitignore": ".env\ndata\n",
+    ".dockerignore": ".env\ndata\n",
     ".env": "SECRET_KEY=made-up-key-123\nADMIN_PASSWORD=made-up-word-456\n",
     "data/rows": "first\n",
 }

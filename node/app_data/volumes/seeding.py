@@ -21,9 +21,10 @@ from node.store.blobs import BlobStore
 from orca.atomic_files import sync_directory
 from orca.errors import InvalidRequestError, NotAvailableError
 from orca.model.ids import BlobDigest, NodeId
+from orca.model.replica_path import Placement
 from orca.model.sources.directories import ROOT_SUFFIX
 from orca.safe_paths import Directory
-from orca.tar_extraction import Placement, extract
+from orca.tar_extraction import extract
 
 TIMEOUT_S: Final = 240.0
 

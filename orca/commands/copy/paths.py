@@ -3,8 +3,7 @@
 import posixpath
 
 from orca.errors import InvalidRequestError, NotFoundError
-from orca.model.replica_path import ReplicaPathKind
-from orca.tar_extraction import Placement
+from orca.model.replica_path import Placement, ReplicaPathKind
 
 
 def split_location(text: str) -> tuple[str, str]:

@@ -20,8 +20,8 @@ from orca.client.replica_files import ReplicaFileCalls
 from orca.commands.copy.paths import names_directory, place
 from orca.errors import InvalidRequestError, NotFoundError
 from orca.model.ids import AllocationId
-from orca.model.replica_path import ReplicaPathKind
-from orca.tar_extraction import Placement, extract
+from orca.model.replica_path import Placement, ReplicaPathKind
+from orca.tar_extraction import extract
 
 CHUNK_BYTES: Final = 256 * 1024
 _in_thread = partial(trio.to_thread.run_sync, abandon_on_cancel=True)

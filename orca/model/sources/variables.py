@@ -60,7 +60,7 @@ class ProjectVariables(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=
         """Return the files that define each name. A value from the shell alone has none."""
         found: dict[str, list[str]] = {name: [] for name in self.environment}
         for path, definitions in self.files.items():
-            for name in {one.name for one in definitions if one.template is not None}:
+            for name in dict.fromkeys(one.name for one in definitions if one.template is not None):
                 found.setdefault(name, []).append(path)
         return found
 

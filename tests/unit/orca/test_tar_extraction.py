@@ -7,7 +7,8 @@ import tarfile
 import pytest
 
 from orca.errors import InvalidRequestError
-from orca.tar_extraction import Placement, extract
+from orca.model.replica_path import Placement
+from orca.tar_extraction import extract
 
 
 def unpack(directory, *entries):

@@ -112,8 +112,8 @@ def test_snapshot_of_a_newer_format_or_schema_is_reported_and_kept() -> None:
     snapshot[len(MAGIC)] = 9
     with pytest.raises(StoreCorruptError, match=r"format 9.*update this node"):
         decode_snapshot(bytes(snapshot))
-    with pytest.raises(StoreCorruptError, match=r"schema 7.*update this node.*intact"):
-        decode_snapshot(framed(packed(values(schema=7)), schema=7))
+    with pytest.raises(StoreCorruptError, match=r"schema 8.*update this node.*intact"):
+        decode_snapshot(framed(packed(values(schema=8)), schema=8))
 
 
 def test_prerelease_snapshot_is_rejected_and_not_treated_as_empty() -> None:

@@ -121,6 +121,8 @@ EXPECTED_ROUTES = {
     "GET /ui/manual/{folder}/{file}", "GET /ui/manual/css/{folder}/{file}",
     "GET /ui", "GET /ui/", "GET /ui/{folder}/{file}", "POST /v1/login-codes", "GET /v1/volumes",
     "GET /v1/session", "POST /v1/session", "DELETE /v1/session",
+    "GET /v1/projects/{project}/variables", "PUT /v1/projects/{project}/variables",
+    "POST /v1/projects/{project}/directories",
     "GET /v1/ca", "POST /v1/ca/rotate", "GET /v1/ready",
     "GET /v1/api-tokens", "POST /v1/api-tokens", "DELETE /v1/api-tokens/{id}", "GET /v1/audit",
 }  # fmt: skip
