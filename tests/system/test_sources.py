@@ -35,18 +35,27 @@ services:
     stop_grace_period: 1s
     x-orca: {{domain: {DOMAIN}}}
 """,
-    "Dockerfile": f"FROM {WEB_IMAGE}\nCOPY www /www\nCMD . /etc/app/app.conf && httpd -f -p $PORT -h /www\n",
-    "www/cgi-bin/add": """\
-#!/bin/sh
-echo "$QUERY_STRING" >>/data/rows
-printf 'Content-Type: text/plain\\r\\n\\r\\nsaved'
+    "Dockerfile": 'FROM python:3.11-slim\nCOPY . /app\nCMD ["python3", "/app/shop.py"]\n',
+    "shop.py": """\
+import os
+from http.server import BaseHTTPRequestHandler, HTTPServer
+
+class Shop(BaseHTTPRequestHandler):
+    def do_POST(self):
+        with open("/data/rows", "a") as rows:
+            print(self.path[1:], file=rows)
+        self.do_GET()
+
+    def do_GET(self):
+        page = " ".join((os.environ["SECRET_KEY"], os.environ["ADMIN_PASSWORD"], open("/data/rows").read()))
+        self.send_response(200)
+        self.send_header("Content-Length", len(page))
+        self.end_headers()
+        self.wfile.write(page.encode())
+
+HTTPServer(("", int(open("/etc/app/port").read())), Shop).serve_forever()
 """,
-    "www/cgi-bin/show": """\
-#!/bin/sh
-printf 'Content-Type: text/plain\\r\\n\\r\\n'
-echo "$SECRET_KEY $ADMIN_PASSWORD" $(cat /data/rows)
-""",
-    "config/app.conf": "PORT=80\n",
+    "config/port": "80\n",
     ".gitignore": ".env\ndata\n",
     ".dockerignore": ".env\ndata\n",
     ".env": "SECRET_KEY=made-up-key-123\nADMIN_PASSWORD=made-up-word-456\n",
@@ -66,7 +75,6 @@ class Shop:
             file = self.laptop.path(f"ann/{name}")
             file.parent.mkdir(parents=True, exist_ok=True)
             file.write_text(text)
-            file.chmod(0o755 if text.startswith("#!") else 0o644)
         self.laptop.path("ann/data/rows").chmod(0o600)
         self.shell("cd ann; git init -q -b main; git add .; git commit -qm 'Open the shop'")
         self.shell("umask 002; git clone -q ann bob")
@@ -88,17 +96,17 @@ class Shop:
         host, path = self.cluster.live[0], self.hook["webhook"]["address"].removeprefix(f"https://{DOMAIN}")
         response = request(self.cluster.client, "POST", f"http://{host.address}{path}", headers=headers, body=body)
         assert response.status == 202, response
-        wait_for(lambda: host.ask("/v1/webhooks")["webhooks"][0]["commit"] == commit, "the webhook has deployed")
+        wait_for(lambda: host.ask("/v1/webhooks")["webhooks"][0].get("commit") == commit, "the webhook has deployed")
 
     def write(self):
         row = f"row{len(self.rows)}"
-        response = self.cluster.request(self.cluster.live[0], DOMAIN, f"/cgi-bin/add?{row}", "POST")
-        assert response.text == "saved", response
+        response = self.cluster.request(self.cluster.live[0], DOMAIN, f"/{row}", "POST")
+        assert response.status == 200, response
         self.rows.append(row)
 
     def check(self):
         def page():
-            response = self.cluster.request(self.cluster.live[0], DOMAIN, "/cgi-bin/show")
+            response = self.cluster.request(self.cluster.live[0], DOMAIN, "/")
             return response.status == 200 and response
 
         shown = wait_for(page, "the shop responds").text.split()
@@ -126,7 +134,7 @@ class Shop:
 
 @pytest.fixture(scope="module")
 def cluster():
-    with running_cluster([current_docker()] * 3, has_disks=True) as running:
+    with running_cluster([current_docker()] * 3, has_registry=True, has_disks=True) as running:
         yield running
 
 
@@ -153,7 +161,7 @@ def repository(cluster, shop):
 def test_first_deploy_brings_its_directories_along(cluster, shop, repository):
     said = shop.deploy("ann")
     assert "./config is new" in said
-    assert "(1 file, 8" in said
+    assert "(1 file, 3" in said
     shop.check()
     assert cluster.orca("exec", WEB, "--", "ls", "-l", "/data/rows").out.startswith("-rw------- ")
     assert not any(host.path(shop.laptop.project).exists() for host in cluster.hosts)
@@ -165,11 +173,13 @@ def test_later_deploys_change_nothing(shop):
 
 
 def test_changed_and_large_directories_are_not_sent_unasked(cluster, shop):
-    shop.laptop.path("bob/config/app.conf").write_text("PORT=81\n")
+    shop.laptop.path("bob/config/port").write_text("81\n")
     assert "./config: the files here have changed, but are not sent" in shop.deploy("bob")
     shop.check()
+    shop.shell("git -C bob checkout -q config")
+    shop.deploy("bob")
 
-    shop.shell("git -C bob checkout -q config; mkdir -p media/files; head -c 20000000 /dev/zero >media/files/film")
+    shop.shell("mkdir -p media/files; head -c 20000000 /dev/zero >media/files/film")
     service = {"image": WEB_IMAGE, "command": "sleep 999", "volumes": ["./files:/files"], "stop_grace_period": "0s"}
     shop.laptop.path("media/compose.yaml").write_text(json.dumps({"services": {"player": service}}))
     refused = shop.laptop.orca("deploy", "media")
@@ -179,7 +189,7 @@ def test_changed_and_large_directories_are_not_sent_unasked(cluster, shop):
     # The files go to the node that runs the service, which is not the one that receives them.
     with cluster.placing_on(cluster.hosts[2]):
         cluster.hosts[0].terminal.orca("deploy", "media", "--yes").good()
-    assert cluster.orca("exec", "media/player", "--", "wc", "-c", "/files/film").out.split()[0] == "20000000"
+    assert " 20000000 " in cluster.orca("exec", "media/player", "--", "ls", "-l", "/files/film").out
     cluster.orca("down", "media", "--volumes", "--yes")
 
 

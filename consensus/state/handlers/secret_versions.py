@@ -25,6 +25,7 @@ from orca.model.core_api_view import RolloutState
 from orca.model.ids import SecretId, StateRevision
 from orca.model.job_derivation import is_run
 from orca.model.secrets import secrets_of, split_secret_id
+from orca.model.sources.variables import SECRET_SUFFIX
 
 SECRETS_MAX: Final = 10_000
 CIPHERTEXT_BYTES_MIN: Final = 12 + 16
@@ -82,8 +83,11 @@ def new_versions(
     for entry in entries:  # it may have moved since the proposer looked, and its new value must not land in the open
         if stored_id(state, entry.secret) != entry.secret:
             raise CommandRejected("conflict", f"{entry.secret} is one of Orca's own secrets; use `orca secrets set`")
-    new = sum(entry.secret not in state.secrets for entry in entries)
-    check_capacity("secrets", len(state.secrets) + new - 1, SECRETS_MAX, "delete some")
+    # Users cannot delete the variables of a project as a whole, so those must not use up the limit.
+    after = state.secrets.keys() | {entry.secret for entry in entries}
+    if len(after) > SECRETS_MAX:
+        count = sum(not secret.endswith(SECRET_SUFFIX) for secret in sorted(after))
+        check_capacity("secrets", count - 1, SECRETS_MAX, "delete some")
     return [
         SecretRecord(
             id=entry.secret,
