@@ -83,18 +83,17 @@ def load_path(
     options = compose or ComposeOptions()
     new_loader = partial(_Loader, path, project, environment or {}, profiles, options, is_foreign)
 
-    # A push is for one project. Elsewhere the files name it, so they are first read without what it has stored.
-    stored = VariablesReply()
-    if is_foreign and project is not None and options.stored_of is not None:
-        stored = options.stored_of(project)
-    loader = new_loader(stored)
+    # Unless a push or `-p` names the project, the files do, so they are first read without what it has stored.
+    stored_of = options.stored_of or (lambda _project: VariablesReply())
+    named = project if is_foreign else project_of(options.name)
+    loader = new_loader(VariablesReply() if named is None else stored_of(named))
     readings = loader.readings()
     names = readings[0].names
     if names is None:
         return validate_readings(readings, existing)
 
-    if not is_foreign and options.stored_of is not None:
-        stored = options.stored_of(names.project)
+    if named is None:
+        stored = stored_of(names.project)
         if stored.variables.files or stored.variables.environment or stored.secrets:
             loader = new_loader(stored)
             readings = loader.readings()
@@ -279,7 +278,10 @@ class _Loader:
         if earlier == (DEFAULT_FILE,):
             return []
         self._env_lines(self._base / DEFAULT_FILE, is_required=False)
-        return [] if DEFAULT_FILE in self.sources.owned else [self._base / key for key in earlier]
+        if DEFAULT_FILE in self.sources.owned:
+            return []
+        self.sources.has_earlier_choice = True
+        return [self._base / key for key in earlier]
 
     def _env_lines(self, file: Path, *, is_required: bool) -> list[Assignment]:
         """Return the lines that apply for a file with variables, which the project may have stored."""

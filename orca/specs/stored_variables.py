@@ -61,6 +61,8 @@ class VariableSources:
     inherited: Mapping[str, str] = field(default_factory=dict)
     """The stored values from an earlier deploy's shell, if they apply."""
     variable_files: tuple[str, ...] = (DEFAULT_FILE,)
+    has_earlier_choice: bool = False
+    """Whether the `variable_files` are those of an earlier deploy's `--env-file`."""
     owned: dict[str, tuple[Definition, ...]] = field(default_factory=dict)
     not_owned: dict[str, set[str]] = field(default_factory=dict)
     """The other env files that were looked for, each with the names that it defines without the stored lines."""
@@ -122,6 +124,8 @@ class VariableSources:
     def borrowed(self) -> list[str]:
         """Name the stored files, variables and secrets that this load has used."""
         files = [key for key in self.not_owned if self.stored.files.get(key)]
+        if self.has_earlier_choice:
+            files += [f"--env-file {key}" for key in self.variable_files if key not in files]
         names = set(self.inherited)
         for key in self.not_owned.keys() & self.variable_files:
             names.update(one.name for one in self.stored.files.get(key, ()) if one.template is not None)
@@ -129,11 +133,11 @@ class VariableSources:
         return [*files, *used, *(f"secret {name}" for name in sorted(self.borrowed_secrets))]
 
     def replaced(self) -> list[str]:
-        """Name the stored variables in use that the checkout's own files change or lack."""
+        """Name the stored variables that the checkout's own files change or lack."""
         before = _values(self.stored, self.stored.variable_files, self.stored.environment)
         after = self.to_store()
         now = _values(after, after.variable_files, after.environment)
-        names = {name for name in (before.keys() & self.asked) - self.shell.keys() if before[name] != now.get(name)}
+        names = {name for name in before.keys() - self.shell.keys() if before[name] != now.get(name)}
         for key in self.owned.keys() - self.variable_files:
             own = _values(after, [key], {})
             names.update(name for name, value in _values(self.stored, [key], {}).items() if own.get(name) != value)

@@ -239,7 +239,8 @@ class _BindPlacement:
 
     def _create(self, spec: ServiceSpec, volume: Volume, allowed: list[NodeId]) -> list[NodeId]:
         if any(is_inside(volume.path, path) for path in self._seeded):
-            return allowed if spec.is_global else allowed[:1]
+            is_separate = spec.placement.copies_per_node_max == 1
+            return allowed if spec.is_global else allowed[: max(1, spec.replicas) if is_separate else 1]
         if volume.mount.must_exist or not allowed:
             return [] if volume.mount.read_only else allowed[:1]
         name, target = display_name(spec.id), volume.mount.target

@@ -36,6 +36,11 @@ PASSWORD = "${secrets.password}"
 [service.placement]
 labels = { zone = "worker" }
 """
+COMPOSE = """\
+name: shop
+services:
+  told: {environment: {WORD: $WORD}, x-orca: {runtime: wasm, module: told.wat}, deploy: {replicas: 0}}
+"""
 
 
 def test_worker_gets_its_replicas_secrets_but_cannot_vote_or_admit_nodes(tmp_path: Path) -> None:
@@ -54,6 +59,15 @@ def test_worker_gets_its_replicas_secrets_but_cannot_vote_or_admit_nodes(tmp_pat
             for node in (worker, founder):
                 assert "PASSWORD=hunter2" in node.through_proxy("/told").text, node.name
             assert cluster.voters(worker) == ["n1"]
+
+            # It cannot encrypt a project's variables either, so the founder stores them for the next deploy.
+            (tmp_path / "compose.yaml").write_text(COMPOSE)
+            (tmp_path / ".env").write_text("WORD=stored\n")
+            worker.cli("deploy", str(tmp_path / "compose.yaml")).good()
+            (tmp_path / ".env").unlink()
+            assert "has stored" in worker.cli("deploy", str(tmp_path / "compose.yaml")).good().err
+            assert founder.service("shop/told")["revision"] == 1
+
             rejected = join(newcomer(tmp_path), founder.make_token(), worker)
             assert rejected.returncode == 7, rejected.stderr
             assert "w1 is a worker and cannot sign certificates" in rejected.stderr

@@ -171,3 +171,13 @@ def test_lost_volumes_of_one_replica_are_restored_to_one_node():
     assert cluster.volumes.restore_target("default", "wal", None) == "n-c"
     with pytest.raises(ConflictError):
         cluster.volumes.restore_target("default", "wal", "b")
+
+
+@pytest.mark.parametrize(("placement", "count"), [(PlacementSpec(), 1), (PlacementSpec(copies_per_node_max=1), 2)])
+def test_seed_goes_to_every_node_that_gets_a_directory_of_its_own(placement, count):
+    cluster = Cluster.running()
+    spec = stateful("bind", replicas=2, placement=placement)
+    plan = plan_storage(cluster.state, cluster.fleet(), [spec], {f"n-{name}": {} for name in "abc"}, "n-b", ["/srv"])
+    (reservation,) = plan.reservations
+    assert len(reservation.nodes) == count
+    assert "empty directory" not in " ".join(plan.warnings)
