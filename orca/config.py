@@ -614,10 +614,10 @@ class NodeConfig(_Section, frozen=True):
     api_port: int = API_PORT
     http_host: str = "0.0.0.0"  # noqa: S104 - the ingress is public
     http_port: int = HTTP_PORT
-    """HTTP ingress port. If the node may not bind it, it uses 8080 and reports that."""
+    """HTTP ingress port. If the node cannot bind 80 at its first start, it stays on 8080 and reports that."""
 
     https_port: int = HTTPS_PORT
-    """HTTPS ingress port on `http_host`. If the node may not bind it, it uses 8443 and reports that."""
+    """HTTPS ingress port on `http_host`. 443 falls back to 8443 in the same way."""
 
     port_offset: int = 0
     """Offset added to every port, to run several nodes on one host."""

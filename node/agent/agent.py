@@ -6,6 +6,7 @@ the proxy or the API stops the node; its containers keep running and the next st
 
 import os
 import signal
+from collections.abc import Iterable
 from contextlib import AsyncExitStack
 from urllib.parse import urlsplit
 
@@ -44,7 +45,7 @@ from node.mesh.stream_purpose import Purpose
 from node.monitoring.clock_watch import load_clock
 from node.monitoring.setup import Monitored, Monitoring
 from node.network.setup import Network
-from node.proxy.ingress_startup import make_proxy, open_ingress
+from node.proxy.ingress_startup import IngressListeners, make_proxy
 from node.proxy.server import ProxyServer
 from node.services.setup import Services
 from node.services.updates.announcements import announcements
@@ -96,6 +97,7 @@ class Agent:
             local,
             restores=backups.volumes.restores,
             traffic=ingress,
+            web_ports=ingress.web_ports,
             connect=network.remote.connect,
             egress=egress,
         )
@@ -176,8 +178,9 @@ class Agent:
         Given a `proxy_nursery`, the proxy keeps serving its open connections there afterwards.
         """
         context, cluster, features = self._context, self._cluster, self._features
-        ports = await open_ingress(context.config)
-        self._egress.listening(ingress=ports.views)
+        web_ports = self._ingress.web_ports
+        await web_ports.open()
+        self._egress.listening(ingress=web_ports.current.views)
         async with AsyncExitStack() as stack:
             stack.enter_context(marked_as_node())
             nursery = await stack.enter_async_context(trio.open_nursery())
@@ -194,11 +197,14 @@ class Agent:
             await cluster.clones.check_registration(cluster.addresses.mesh)
             nursery.start_soon(cluster.clones.watch)
             context.record(EventKind.NODE_STARTED, f"{context.identity.name} started")
-            self._ingress.local.listening(ports)
+            await web_ports.yield_to_replicas()
+            web_ports.on_moved.subscribe(self._publish_ingress)
+            self._publish_ingress(web_ports.current)
             await self._workloads.start(nursery)
             cluster.go_live()
             start_supervised(nursery, context.record, self._workloads.runtime_tasks())
             await self._ingress.wait_for_certificates()
+            ports = web_ports.current
             await (proxy_nursery or nursery).start(self._proxy.serve, ports.listeners, ports.tls_listeners)
             await cluster.bootstrap_before_serving()
             await self._start_api(nursery)
@@ -274,11 +280,20 @@ class Agent:
         )
         addresses: ApiAddresses = await nursery.start(self._api.serve, listen)
         self._egress.listening(control=(port for _, port in addresses.tcp))
-        held = [HeldPort(host=one.host, port=one.port, holder="ingress") for one in self._egress.ingress]
-        held += [HeldPort(host=host, port=port, holder="API") for host, port in addresses.tcp]
-        self._cluster.local_node.update(held_ports=tuple(held))
+        self._publish_held("API", addresses.tcp)
         if addresses.tcp:
             self._api_url = api_url(*addresses.tcp[0], config.gossip.advertise, is_tls=config.has_api_tls)
+
+    def _publish_ingress(self, ports: IngressListeners) -> None:
+        self._egress.listening(ingress=ports.views)
+        self._ingress.local.listening(ports)
+        self._publish_held("ingress", [(view.host, view.port) for view in ports.views])
+
+    def _publish_held(self, holder: str, addresses: Iterable[tuple[str, int]]) -> None:
+        local_node = self._cluster.local_node
+        held = [port for port in local_node.facts.held_ports if port.holder != holder]
+        held += [HeldPort(host=host, port=port, holder=holder) for host, port in addresses]
+        local_node.update(held_ports=tuple(held))
 
     async def _start_api_for_ingress(self, nursery: trio.Nursery) -> None:
         listen = ApiListen(host="127.0.0.1", cluster_names=self._dashboard_names, is_for_ingress=True)

@@ -38,8 +38,8 @@ class Egress:
         self._cache: tuple[StateRevision, EgressPolicy, dict[ProjectName, frozenset[str]]] | None = None
 
     def listening(self, *, ingress: Iterable[IngressView] = (), control: Iterable[int] = ()) -> None:
-        """Add ports that are known only once they are open."""
-        self.ingress += tuple(ingress)
+        """Record ports that are known only once they are open. Those of the `ingress` replace its former ones."""
+        self.ingress = tuple(ingress) or self.ingress
         self.control_ports |= frozenset(control)
         self._cache = None
 

@@ -41,7 +41,7 @@ class LocalIngress:
         self.is_reloading = False
 
     def listening(self, ports: IngressListeners) -> None:
-        """Publish the first facts. Configured addresses may lead to any local port."""
+        """Publish the facts about `ports`. Configured addresses may lead to any local port."""
         self._bound = [one.socket.getsockname()[0] for one in ports.listeners]
         offset = self._context.config.port_offset
         self._routes.set_ingress_ports({view.scheme: view.port - offset for view in ports.views})

@@ -25,6 +25,7 @@ from node.ingress.managed_dns.driver import ManagedDns
 from node.ingress.public_address_operations import PublicAddressOperations
 from node.ingress.route_publisher import RoutePublisher
 from node.ingress.sole_domains import watch_sole_domains
+from node.ingress.web_ports import WebPorts
 from node.mesh.stream_purpose import Purpose
 from node.network.setup import Network
 from node.proxy.access.rate_gossip import RateReporter
@@ -80,7 +81,8 @@ class Ingress:
             show=proxy.set_certificates,
             decided=cluster.changes.decided,
         )
-        self.gate = Gate(context, cluster, proxy, network)
+        self.web_ports = WebPorts(context, cluster, proxy, network.port_restrictions)
+        self.gate = Gate(context, cluster, proxy, network, self.web_ports)
         self.routes.on_ingress_ports.subscribe(self.gate.set_ingress_ports)
         proxy.set_gate(self.gate.take)
         proxy.set_remote_dialer(self.gate.dial)
@@ -120,6 +122,7 @@ class Ingress:
             },
             tasks={
                 "gate": self.gate.run,
+                "web ports": self.web_ports.run,
                 "routes": self.routes.follow,
                 "ingress checks": self.local.run,
                 "domain checks": partial(watch_sole_domains, cluster, self.local),

@@ -33,10 +33,12 @@ from node.network.firewall.known_restrictions import KnownRestrictions, Restrict
 from node.network.firewall.port_decisions import Decision, ServedPort, decide_ports, review_new_ports, served_ports
 from node.network.iptables.port_access import HostFilter, filter_program, restricting_rules
 from node.runtime.volume_directory import write_durably
-from orca.errors import UNREADABLE, NotAvailableError, RuntimeUnavailableError
+from orca.errors import UNREADABLE, ConflictError, NotAvailableError, RuntimeUnavailableError
 from orca.model.doctor import NetworkLimit
 from orca.model.ids import NodeId, ServiceId, display_name
+from orca.model.ingress import RelayedPort
 from orca.model.node import ClosedPort
+from orca.model.published_ports import WEB_PORTS
 from orca.model.spec import ServiceSpec
 
 _log = structlog.get_logger("orca.network")
@@ -138,6 +140,14 @@ class PortRestrictions:
             for node, found in (await self._review(ports, version)).items():
                 closed.setdefault(node, []).extend(found)
         return closed
+
+    async def admits_same_clients(self, port: RelayedPort) -> bool:
+        """Return whether the ingress could take `port` over from Docker here, and neither lose nor gain a client."""
+        try:
+            closed = await self._review([ServedPort(ServiceId("compose/adopted"), port, 4, is_container=True)], 4)
+        except (ConflictError, NotAvailableError):
+            return False
+        return not closed.get(self._node)
 
     async def diagnose(self) -> list[NetworkLimit]:
         """Return the ports that are closed on this node, after a fresh look at its rules."""
@@ -248,6 +258,8 @@ class PortRestrictions:
             found = by_service.setdefault(port.service, {})
             if may_open and (reason := self._listen_failures.get(number)):
                 fix = f"see what has the port with `ss -ltnp sport = :{number}`, and free it or publish another"
+                if number in WEB_PORTS.values():
+                    fix = "`orca doctor` says which program has it, and how to hand it over"
                 found[number] = ClosedPort(port=number, reason=reason, fix=fix)
             elif may_open and (reason := self._gate_failures.get(number)):
                 fix = "the node repairs this by itself; if it lasts, read the node's log"

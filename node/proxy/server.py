@@ -99,6 +99,8 @@ class ProxyServer:
         self._has_room = trio.Event()
         self._wakeup = trio.Event()
         self._accepting = trio.CancelScope()
+        self._using_listeners = trio.CancelScope()
+        self._listeners_lock = trio.Lock()
         self._listeners: Sequence[trio.SocketListener] = ()
         self._listening: dict[socket.socket, None] = {}
         self._pass_elsewhere: PassOn
@@ -214,8 +216,6 @@ class ProxyServer:
     ) -> None:
         """Accept on all listeners until cancelled, then close them and all connections."""
         self._listeners = (*listeners, *tls_listeners)
-        for listener in tls_listeners:
-            self._traffic.https_port = int(listener.socket.getsockname()[1])
         try:
             with suppress_sni_tracebacks():
                 async with trio.open_nursery() as nursery:
@@ -224,7 +224,7 @@ class ProxyServer:
                     nursery.start_soon(self._expire_idle)
                     if self._traffic.access_log is not None:
                         nursery.start_soon(self._traffic.access_log.run)
-                    nursery.start_soon(self._accept_all, listeners, tls_listeners)
+                    await nursery.start(self._use_listeners, listeners, tls_listeners)
                     task_status.started()
         finally:
             self._nursery = None
@@ -232,6 +232,33 @@ class ProxyServer:
             with trio.CancelScope(shield=True):
                 await self._traffic.access_control.aclose()
             self._close_listeners()
+
+    async def replace_listeners(
+        self, listeners: Sequence[trio.SocketListener], tls_listeners: Sequence[trio.SocketListener]
+    ) -> None:
+        """Accept on these listeners from now on. The caller closes the former ones.
+
+        Open connections stay, except those of worker processes, which are restarted.
+        """
+        if self._nursery is not None and not self._traffic.shutting_down.is_set():
+            self._using_listeners.cancel()
+            await self._nursery.start(self._use_listeners, listeners, tls_listeners)
+
+    async def _use_listeners(
+        self,
+        listeners: Sequence[trio.SocketListener],
+        tls_listeners: Sequence[trio.SocketListener],
+        *,
+        task_status: trio.TaskStatus[None],
+    ) -> None:
+        async with self._listeners_lock:  # until nothing uses the former ones
+            self._listeners = (*listeners, *tls_listeners)
+            for listener in tls_listeners:
+                self._traffic.https_port = int(listener.socket.getsockname()[1])
+            self._accepting = trio.CancelScope()
+            with trio.CancelScope() as self._using_listeners:
+                task_status.started()
+                await self._accept_all(listeners, tls_listeners)
 
     def _close_listeners(self) -> None:
         for listener in self._listeners:

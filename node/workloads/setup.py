@@ -12,7 +12,7 @@ from node.app_data.failover_setup import Failover
 from node.app_data.volume_setup import transfer_context, volume_feature
 from node.app_data.volumes.api_operations import StorageService
 from node.app_data.volumes.bind_path_inspection import PathSurvey
-from node.app_data.volumes.compose_adoption import ComposeAdoption
+from node.app_data.volumes.compose_adoption import ComposeAdoption, PortHandover
 from node.app_data.volumes.mounts import Mounts
 from node.app_data.volumes.previous_writers import PreviousWriters
 from node.app_data.volumes.transfer.context import TransferContext
@@ -92,6 +92,7 @@ class Workloads:
         *,
         restores: RestoreLocks,
         traffic: Traffic,
+        web_ports: PortHandover,
         connect: ConnectPort,
         egress: Egress,
     ) -> None:
@@ -134,7 +135,7 @@ class Workloads:
         self.registries = RegistryEndpoints(self.images.logins, secrets.control, cluster.proposer, cluster.reader)
         self._survey = PathSurvey(node, cluster.mesh, cluster.other_nodes, engine)
         compose = None if runtimes.docker is None else runtimes.docker.compose
-        self._adoption = ComposeAdoption(node, context.identity.name, clock, replica, compose)
+        self._adoption = ComposeAdoption(node, context.identity.name, clock, replica, compose, web_ports)
         self.storage = StorageService(node, clock, replica, self._survey.run)
         self._volume_monitor = VolumeMonitor(
             node,

@@ -1,6 +1,7 @@
-"""Take over the volumes of a project that Docker Compose runs on this host, and give them back."""
+"""Take over the volumes and ports of a project that Docker Compose runs on this host, and give them back."""
 
-from typing import TYPE_CHECKING
+from collections.abc import Collection, Mapping
+from typing import TYPE_CHECKING, Protocol
 
 import trio
 
@@ -20,17 +21,34 @@ if TYPE_CHECKING:
     from node.runtime.docker.compose_projects import ComposeProjects
 
 
+class PortHandover(Protocol):
+    """Moves the ingress to ports 80 and 443, and away from them."""
+
+    async def take_over(self, published: Mapping[int, int]) -> None:
+        """Take the ports of containers that were just stopped. `published` has their own port for each host port."""
+
+    async def give_back(self, ports: Collection[int]) -> None:
+        """Leave `ports` to another program."""
+
+
 class ComposeAdoption:
     """`engine` is None on a node without Docker. No data is copied, and no container or volume is deleted."""
 
     def __init__(
-        self, node: NodeId, name: str, clock: Clock, replica: ReplicaDriver, engine: "ComposeProjects | None"
+        self,
+        node: NodeId,
+        name: str,
+        clock: Clock,
+        replica: ReplicaDriver,
+        engine: "ComposeProjects | None",
+        web_ports: PortHandover,
     ) -> None:
         self._node = node
         self._name = name
         self._clock = clock
         self._replica = replica
         self._engine = engine
+        self._web_ports = web_ports
         self._changing = trio.Lock()
 
     async def describe(self, name: str, project: ProjectName) -> ComposeProjectReply:
@@ -49,7 +67,7 @@ class ComposeAdoption:
         )
 
     async def adopt(self, name: str, request: AdoptRequest) -> Adoption:
-        """Link the volumes and stop the containers; on any failure, undo both."""
+        """Link the volumes, stop the containers and take their web ports; on any failure, undo it all."""
         engine = self._require_engine()
         await wait_for_schema(self._replica, SchemaGate.STORAGE)
         if self._replica.state.schema < SchemaGate.STORAGE:
@@ -58,6 +76,7 @@ class ComposeAdoption:
         async with self._changing:
             found = await self.describe(name, request.project)
             self._check(found, request)
+            published = await engine.published_ports(found.containers)
             links = tuple(self._link_of(request.project, volume) for volume in request.volumes)
             before = Adoption(project=request.project, containers=found.containers, links=links)
             wanted = (
@@ -71,6 +90,7 @@ class ComposeAdoption:
                 except OrcaError:
                     await self._restore(engine, before)
                     raise
+                await self._web_ports.take_over(published)
             return before
 
     async def revert(self, name: str, adoption: Adoption) -> ComposeProjectReply:
@@ -90,6 +110,7 @@ class ComposeAdoption:
 
     async def _restore(self, engine: "ComposeProjects", before: Adoption) -> None:
         try:
+            await self._web_ports.give_back(await engine.published_ports(before.containers))
             await engine.restore(before.containers)
         finally:
             await self._record(before.project, *before.links)

@@ -30,6 +30,7 @@ from node.ingress.gate.messages import (
 from node.ingress.gate.peer_keys import PeerKeys
 from node.ingress.gate.processes import GateProcesses
 from node.ingress.gate.table_builder import build_table, called_addresses
+from node.ingress.web_ports import WebPorts
 from node.network.address_set import AddressSet
 from node.network.forwarding_table import HeldService
 from node.network.iptables.rules import GATE_PORT
@@ -43,6 +44,7 @@ from orca.model.event import EventKind, Severity
 from orca.model.failover import WriteHold
 from orca.model.ids import AllocationId, NodeId
 from orca.model.published_ports import WEB_PORTS, ipv6_ports
+from orca.model.spec import Protocol
 
 DIRECTORY: Final = "gate"
 PAUSE_S: Final = 0.05
@@ -55,11 +57,14 @@ WAITING_MAX: Final = 1024
 class Gate:
     """The gate as the rest of the daemon sees it."""
 
-    def __init__(self, context: NodeContext, cluster: ClusterServices, proxy: ProxyServer, network: Network) -> None:
+    def __init__(
+        self, context: NodeContext, cluster: ClusterServices, proxy: ProxyServer, network: Network, web_ports: WebPorts
+    ) -> None:
         self._context = context
         self._cluster = cluster
         self._proxy = proxy
         self._network = network
+        self._web_ports = web_ports
         self._table = Table()
         self._is_started = False
         self._shared_ports: set[int] = set()
@@ -80,6 +85,7 @@ class Gate:
     def set_ingress_ports(self, ports: dict[str, int]) -> None:
         """Record the ports of the ingress, by scheme. The proxy accepts on 80 and 443 for the gate."""
         self._shared_ports = {number for scheme, number in WEB_PORTS.items() if ports.get(scheme) == number}
+        self._update()
 
     async def run(self) -> None:
         """Keep the gates up to date until cancelled."""
@@ -143,8 +149,19 @@ class Gate:
         banned = {port: self._banned_from(port) for port in table.ports}
         self._table = replace(table, peers=dict(self._peers(table)), banned=banned)
 
+        self._claim_web_ports()
         self._listeners.update(set(self._entrances()), self._is_handed_over)
         self._processes.set_table(self._table)
+
+    def _claim_web_ports(self) -> None:
+        """Give the ingress a relayed port 80 or 443 that a replica or a gate has here, but never another program's."""
+        own = {entrance.port for entrance in self._processes.listeners if entrance.kind == FOR_CLIENTS}
+        for port in self._table.ports.keys() & self._web_ports.schemes:
+            is_changing_hands = port in own or self._is_handed_over(port)
+            if self._web_ports.is_left(port) and (is_changing_hands or port in self._web_ports.vacated):
+                self._web_ports.claim(port)
+            is_served = is_changing_hands or self._web_ports.has(port)
+            self._network.port_restrictions.set_listen_failure(port, "" if is_served else "another program has it")
 
     def _on_held_changed(self, held: Sequence[HeldService]) -> None:
         self._called = called_addresses(held)
@@ -170,7 +187,7 @@ class Gate:
         return tuple(filter(None, (restrictions.banned(port, version) for version in HOSTS)))
 
     def _entrances(self) -> Iterator[Entrance]:
-        for port in self._table.ports.keys() - self._shared_ports:
+        for port in self._table.ports.keys() - self._web_ports.schemes.keys():
             for version, host in HOSTS.items():
                 entrance = Entrance(kind=FOR_CLIENTS, host=host, port=port)
                 may_open = self._may_open(port, version)
@@ -207,7 +224,8 @@ class Gate:
         """Return whether a container on this node may still have `port` from Docker."""
         state = self._cluster.replica.state
         specs = map(state.spec_of, state.allocation_table.of_node(self._context.identity.node).values())
-        return any(bound.host_port == port and not spec.is_relayed(bound) for spec in specs for bound in spec.ports)
+        by_docker = [bound for spec in specs for bound in spec.ports if not spec.is_relayed(bound)]
+        return any(bound.host_port == port and bound.protocol is Protocol.TCP for bound in by_docker)
 
     def _on_listen_failure(self, port: int, reason: str) -> None:
         self._network.port_restrictions.set_listen_failure(port, reason)

@@ -73,6 +73,27 @@ class ComposeProjects:
         listed = await self._query(lambda client: running_with_mounts(client, {"label": f"{LABEL_PROJECT}={project}"}))
         return {source for one in listed for source in _written(one)}
 
+    async def published_ports(self, containers: Sequence[ComposeContainer]) -> dict[int, int]:
+        """Return the TCP ports that the running `containers` publish on every address, each with its target."""
+
+        def inspect(client: "docker.APIClient") -> dict[int, int]:
+            import docker.errors
+
+            bindings: list[tuple[str, Any]] = []
+            for container in containers:
+                with suppress(docker.errors.NotFound):
+                    if container.is_running:
+                        host_config = client.inspect_container(container.id)["HostConfig"]
+                        bindings += (host_config.get("PortBindings") or {}).items()
+            return {
+                int(bound["HostPort"]): int(target.removesuffix("/tcp"))
+                for target, places in bindings
+                for bound in places or ()
+                if target.endswith("/tcp") and bound["HostPort"].isdecimal() and bound["HostIp"] in {"", "0.0.0.0"}  # noqa: S104
+            }
+
+        return await self._query(inspect)
+
     async def stop(self, containers: Sequence[ComposeContainer]) -> None:
         """Stop dependents first, each with its own grace period, and keep Docker from ever restarting them."""
 

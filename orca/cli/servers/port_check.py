@@ -7,7 +7,7 @@ from orca.cli.servers.addresses import Probe
 from orca.cli.servers.connection import Connection
 from orca.cli.servers.hosts import on_each
 from orca.cli.servers.remote import ports
-from orca.config import NodeConfig
+from orca.config import HTTP_FALLBACK_PORT, HTTP_PORT, HTTPS_PORT, NodeConfig
 
 
 def cluster_ports(config: NodeConfig, *, is_running: bool) -> list[str]:
@@ -19,14 +19,20 @@ def cluster_ports(config: NodeConfig, *, is_running: bool) -> list[str]:
     return [f"{number + config.port_offset}/{protocol}" for number, protocol in found if number]
 
 
-def listening_ports(config: NodeConfig) -> list[tuple[str, str]]:
-    """Return each address and port that a new node needs for itself."""
-    own = [(config.api_host, config.api_port)]
+def listening_ports(config: NodeConfig) -> list[tuple[str, list[str]]]:
+    """Return each address at which a new node must listen, with the ports of which it needs one there."""
+    own = [(config.api_host, [config.api_port])]
     if not config.witness:
-        own.append((config.http_host, config.http_port))
-        own += [(config.http_host, config.https_port)] if config.proxy.tls else []
-    found = [(address, f"{number + config.port_offset}/tcp") for address, number in own if number]
-    return found + [(config.listen, port) for port in cluster_ports(config, is_running=False)]
+        fallback = [HTTP_FALLBACK_PORT] if config.http_port == HTTP_PORT else []
+        own.append((config.http_host, [config.http_port, *fallback]))
+        if config.proxy.tls and config.https_port != HTTPS_PORT:  # a node starts without the default ones
+            own.append((config.http_host, [config.https_port]))
+
+    found = [(config.listen, [port]) for port in cluster_ports(config, is_running=False)]
+    for address, numbers in own:
+        if numbers[0]:
+            found.append((address, [f"{number + config.port_offset}/tcp" for number in numbers]))
+    return found
 
 
 def failed_probes(

@@ -35,20 +35,16 @@ def interfaces() -> list[str]:
     ]
 
 
-def check_free(places: list[tuple[str, str]]) -> None:
-    """Raise StepError if another program listens at any of these addresses and ports."""
+def check_free(places: list[tuple[str, list[str]]]) -> None:
+    """Raise StepError unless one of the ports is free at each of these addresses."""
     taken = []
-    for address, port in places:
-        try:
-            _bind(address, port).close()
-        except OSError as error:
-            if error.errno != errno.EADDRINUSE:
-                raise StepError(f"cannot listen on {address}, port {port}: {error.strerror}") from error
-            taken.append(port)
+    for address, ports in places:
+        if not any(_is_free(address, port) for port in ports):
+            taken += ports
     if taken:
         raise StepError(
             f"another program uses port {', '.join(taken)}",
-            "find it with `ss -tulpn` and stop it, or set other ports, such as http_port, in a file for --config",
+            "`ss -tulpn` names it; give Orca other ports, such as http_port, in a file for --config",
         )
 
 
@@ -99,6 +95,16 @@ def stop_listening() -> list[str]:
     """Release the ports, and return the tags that arrived."""
     _listening.close()
     return sorted(_received)
+
+
+def _is_free(address: str, port: str) -> bool:
+    try:
+        _bind(address, port).close()
+    except OSError as error:
+        if error.errno != errno.EADDRINUSE:
+            raise StepError(f"cannot listen on {address}, port {port}: {error.strerror}") from error
+        return False
+    return True
 
 
 def _socket(address: str, port: str) -> socket.socket:

@@ -172,7 +172,7 @@ class Endpoints:
             ExecEndpoints(replicas),
             PortForwardEndpoints(replicas, fake.connect_copy),
             registries,
-            ComposeProjectEndpoints(ComposeAdoption("n-1", "test", None, fake, None)),
+            ComposeProjectEndpoints(ComposeAdoption("n-1", "test", None, fake, None, None)),
             EventEndpoints(self.events),
             SeriesEndpoints(series),
             DiagnosticsEndpoints(fake.metrics.scrape, fake.examine, firing),

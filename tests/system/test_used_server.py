@@ -1,0 +1,169 @@
+"""Orca moves in on a server whose ports 80 and 443 are in use, and no reboot changes who has them."""
+
+import json
+import subprocess
+
+import pytest
+
+from tests.support.hosts.cluster import powered_off_cluster, wait_for
+from tests.support.hosts.engines import current_docker
+from tests.support.hosts.releases import LAST_RELEASE, export_commit, working_tree
+from tests.support.images import WEB_IMAGE
+
+pytestmark = [pytest.mark.steps, pytest.mark.compose]
+SERVE = "sh -c 'mkdir -p /www; echo {} > /www/index.html; httpd -p 443 -h /www; exec httpd -f -p 80 -h /www'"
+FRONT = {
+    "image": WEB_IMAGE,
+    "command": SERVE.format("front"),
+    "ports": ["80:80", "443:443"],
+    "restart": "unless-stopped",
+    "stop_grace_period": "1s",
+}
+BLOG = f"""
+[[service]]
+name = "blog"
+image = "{WEB_IMAGE}"
+command = ["sh", "-c", "mkdir -p /www; echo blog > /www/index.html; exec httpd -f -p 80 -h /www"]
+port = 80
+domain = "blog.test"
+"""
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with powered_off_cluster([current_docker()]) as made:
+        yield made
+
+
+@pytest.fixture
+def host(cluster):
+    return cluster.hosts[0]
+
+
+def start_afresh(cluster, release=None):
+    """Give the host an empty disk, and leave its daemon stopped."""
+    (host,) = cluster.hosts
+    host.cut_power()
+    cluster.provision([host], release)
+    host.options = ()
+
+
+def write_front(host, **changes):
+    host.path("compose.yaml").write_text(json.dumps({"name": "front", "services": {"web": FRONT | changes}}))
+
+
+def compose_up(cluster):
+    write_front(cluster.hosts[0])
+    cluster.hosts[0].run("docker", "compose", "up", "--detach").good()
+    wait_for_page(cluster, 80, "front")
+
+
+def wait_for_page(cluster, port, text, domain="front.test"):
+    url = f"http://{cluster.hosts[0].address}:{port}/"
+    fetch = cluster.client.command("curl", "-sm", "3", "-H", f"Host: {domain}", url)
+    wait_for(
+        lambda: subprocess.run(fetch, capture_output=True, text=True, check=False).stdout == f"{text}\n",
+        f"port {port} serves {text}",
+    )
+
+
+def ingress_ports(host):
+    return [view["port"] for view in host.ask("/v1/node")["ingress"]]
+
+
+def reboot(cluster):
+    cluster.hosts[0].shut_down()
+    cluster.power_on(*cluster.hosts)
+
+
+def test_node_leaves_the_ports_to_compose_even_if_it_starts_first(cluster, host):
+    start_afresh(cluster)
+    compose_up(cluster)
+    cluster.form()
+    host.deploy(BLOG)
+    assert ingress_ports(host) == [8080, 8443]
+
+    host.run("docker", "compose", "stop").good()
+    reboot(cluster)
+    host.run("docker", "compose", "start").good()
+
+    wait_for_page(cluster, 80, "front")
+    wait_for_page(cluster, 8080, "blog", "blog.test")
+
+
+def test_failed_adoption_gives_the_ports_back(cluster, host):
+    write_front(host, command="false", restart="no")
+
+    done = host.orca("deploy", "compose.yaml", "--adopt", "--timeout", "20s")
+
+    assert done.code
+    assert "the adoption was reverted; restarted front-web-1" in done.out + done.err
+    assert ingress_ports(host) == [8080, 8443]
+    wait_for_page(cluster, 80, "front")
+    wait_for_page(cluster, 8080, "blog", "blog.test")
+
+
+def test_adoption_hands_over_only_the_port_that_the_firewall_leaves_open(cluster, host):
+    """Docker forwards port 443 past INPUT. At the ingress, the site would be cut off."""
+    write_front(host)
+    host.network.block("-p", "tcp", "--dport", "443")
+
+    host.orca("deploy", "compose.yaml", "--adopt").good()
+
+    for _ in ("before", "after a reboot"):
+        assert ingress_ports(host) == [80, 8443]
+        wait_for_page(cluster, 80, "front")
+        wait_for_page(cluster, 443, "front")
+        wait_for_page(cluster, 80, "blog", "blog.test")
+        reboot(cluster)
+    host.network.unblock()
+
+
+def test_node_takes_its_port_back_from_a_program_that_started_first(cluster, host):
+    host.stop_daemon()
+    intruder = host.docker("run", "--detach", "--network", "host", WEB_IMAGE, "httpd", "-f", "-p", "80").strip()
+    wait_for(lambda: host.run("ss", "-Hltn", "sport = :80").out, "the other program listens")
+    host.spawn("up")
+    cluster.wait_for_members()
+    wait_for_page(cluster, 8080, "blog", "blog.test")
+
+    host.docker("rm", "--force", intruder)
+
+    wait_for_page(cluster, 80, "front")
+    assert ingress_ports(host) == [80, 8443]
+
+
+def test_user_hands_a_port_over_to_a_proxy_with_workers(cluster, host):
+    host.orca("down", "front", "--yes").good()
+    host.stop_daemon()
+    host.path("/etc/cluster.toml").write_text("[proxy]\nworkers = 2\n")
+    host.options = ("--config", "/etc/cluster.toml")
+    host.spawn("up")
+    cluster.wait_for_members()
+    assert ingress_ports(host) == [80, 8443]
+
+    host.run("sh", "-c", f"echo ingress > {host.data}/port-443").good()
+
+    wait_for(lambda: ingress_ports(host) == [80, 443], "the ingress has both ports")
+    wait_for_page(cluster, 80, "blog", "blog.test")
+    wait_for(lambda: not host.run("ss", "-Hltn", "sport = :8443").out, "the fallback port is closed")
+
+
+@pytest.mark.parametrize("restart", ["reload", "reboot"])
+def test_node_of_the_last_release_keeps_its_ports(cluster, host, restart):
+    start_afresh(cluster, export_commit(LAST_RELEASE))
+    compose_up(cluster)
+    cluster.form()
+    if restart == "reboot":
+        host.orca("deploy", "compose.yaml", "--adopt").good()
+    host.install(working_tree())
+
+    if restart == "reload":
+        host.run("docker", "compose", "stop").good()
+        host.reload_daemon()
+        host.run("docker", "compose", "start").good()
+    else:
+        reboot(cluster)
+
+    wait_for_page(cluster, 80, "front")
+    assert ingress_ports(host) == [8080, 8443]
