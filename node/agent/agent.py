@@ -14,6 +14,7 @@ import trio
 
 from node.agent.handover.driver import Handover
 from node.agent.host_address import HostAddress
+from node.agent.host_check.driver import HostCheck
 from node.agent.node_info import announce, api_url, own_facts
 from node.agent.oom_protection import protect_daemon
 from node.agent.shutdown import drain_node, hand_over_if_host_stops, stop_when_left
@@ -316,6 +317,9 @@ class Agent:
     def _build_monitored(
         self, runtimes: Runtimes, local: LocalAllocations, backups: Backups, gate: Authenticator, model: LocalModel
     ) -> Monitored:
+        host = HostCheck(
+            self._context, lambda: self._cluster.local_node.facts, self._ingress.web_ports, runtimes.docker
+        )
         return Monitored(
             proxy=self._proxy,
             gpus=self._workloads.gpus,
@@ -332,6 +336,7 @@ class Agent:
             possible_relays=gate.local_access.doubts,
             address_problem=self._address.problem,
             model_report=model.report,
+            host_report=host.report,
             counters=self._counters,
         )
 

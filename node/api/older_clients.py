@@ -105,7 +105,7 @@ ADDED_VALUES: Final[dict[Release, dict[type[enum.Enum], str]]] = {
     },
     (0, 5): {
         AlertRule: "changes-discarded single-copy requests-rejected server-exited update-failed work-stalled",
-        EventKind: "group.discarded update.ended update.failed update.recovered",
+        EventKind: "allocation.warned group.discarded update.ended update.failed update.recovered",
     },
 }
 SUBSTITUTES: Final[dict[type[enum.Enum], enum.Enum]] = {

@@ -37,6 +37,15 @@ _CONFIGURED: Final = "configured"
 """The settings name another port. A return to the default chooses again."""
 
 
+def read_holder(path: Path) -> str:
+    """Return what the record of a port says; empty if there is none. A mistyped one never takes a port from anyone."""
+    try:
+        holder = path.read_text("utf-8-sig", errors="replace").strip().lower()
+    except OSError:
+        return ""
+    return holder if holder in {"", _OWN, _CONFIGURED} else _LEFT
+
+
 class WebPorts:
     """Opens the ingress's ports, and moves them. `schemes` has the scheme of each port that has a fallback."""
 
@@ -74,7 +83,7 @@ class WebPorts:
         """Open the ports that the node chose, or choose them. Raises AddressInUseError."""
         config = self._context.config
         for port, scheme in self.schemes.items():
-            holder = self._read(port)
+            holder = read_holder(self.record_path(port))
             if not holder and inherits_fallback(config, scheme):  # from a release that kept no record
                 holder = _LEFT
             if holder not in {_OWN, _LEFT}:
@@ -144,7 +153,7 @@ class WebPorts:
             if not missing:
                 await self._moved.wait(self._moved.count)
             for port in missing:
-                if self._read(port) == _OWN or not self.is_left(port):
+                if read_holder(self.record_path(port)) == _OWN or not self.is_left(port):
                     self.claim(port)
                     await self._take(port)
             await trio.sleep(RETRY_S)
@@ -184,15 +193,9 @@ class WebPorts:
         for listener in {*before.listeners, *before.tls_listeners} - {*moved.listeners, *moved.tls_listeners}:
             listener.socket.close()
 
-    def _read(self, port: int) -> str:
-        try:
-            return self.record_path(port).read_text("utf-8-sig", errors="replace").strip().lower()
-        except OSError:
-            return ""
-
     def _record(self, port: int, holder: str) -> None:
         self._holders[port] = holder
-        if self._read(port) == holder:
+        if read_holder(self.record_path(port)) == holder:
             return
         try:
             replace_file(self.record_path(port), f"{holder}\n".encode(), is_synced=True)

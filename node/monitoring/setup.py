@@ -43,7 +43,7 @@ from node.network.denied_destinations import destination_findings
 from node.network.setup import Network
 from node.proxy.server import ProxyServer
 from node.runtime.gpu.driver import GpuWatch
-from orca.model.doctor import DoctorReply, Finding, ModelReport
+from orca.model.doctor import DoctorReply, Finding, HostReport, ModelReport
 from orca.model.event import VolumeSize
 from orca.model.ids import AllocationId
 from orca.model.member_view import GossipReply, NodesReply
@@ -69,6 +69,7 @@ class Monitored:
     possible_relays: Sequence[str]
     address_problem: Callable[[], str]
     model_report: Callable[[], Awaitable[ModelReport]]
+    host_report: Callable[[], Awaitable[HostReport]]
     counters: Callable[[], Counters]
 
 
@@ -139,6 +140,7 @@ class Monitoring:
             network.diagnose,
             network.engine,
             model=monitored.model_report,
+            host=monitored.host_report,
         )
         self._commands = CommandCounters()
         cluster.changes.on_commands.subscribe(self._record_commands)

@@ -259,7 +259,7 @@ class PortRestrictions:
             if may_open and (reason := self._listen_failures.get(number)):
                 fix = f"see what has the port with `ss -ltnp sport = :{number}`, and free it or publish another"
                 if number in WEB_PORTS.values():
-                    fix = "`orca doctor` says which program has it, and how to hand it over"
+                    fix = "hand the port over to the ingress, as `orca doctor` describes"
                 found[number] = ClosedPort(port=number, reason=reason, fix=fix)
             elif may_open and (reason := self._gate_failures.get(number)):
                 fix = "the node repairs this by itself; if it lasts, read the node's log"

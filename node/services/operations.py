@@ -50,6 +50,7 @@ from node.cluster.secrets import SecretControl
 from node.cluster.secrets.spec_encryption import SpecEncryption
 from node.core.credential_masking import check_unmasked
 from node.core.egress import Egress
+from node.core.engine_limits import limit_warnings
 from node.core.observed_state_watch import WatchedObservedTable
 from node.core.plan_digests import check_plan
 from node.core.proposer import Proposer, raise_if_rejected
@@ -295,6 +296,7 @@ class ServiceOperations:
             *leftover_warnings(self._replica.state, request),
             *protection_warnings(self._replica.state, request.specs),
             *adaptation_notes(self._replica.state, request.specs),
+            *limit_warnings(request.specs, self._observed.nodes.values()),
         ]
         if unknown := unknown_networks(self._replica.state, request.specs):
             warnings += (

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING
 
 from consensus.state.cluster import ClusterState
@@ -11,15 +12,21 @@ from node.app_data.volumes.transfer.writer_pause import WriterPause
 from node.feature import NodeContext
 from node.proxy.server import ProxyServer
 from node.runtime.bind_sources import BindSources, writable_paths
-from node.runtime.interface import Runtime
+from node.runtime.interface import Runtime, Workload
 from node.runtime.wasm.driver import WasmRuntime
 from node.runtime.wasm.volume_backup import WasmVolumeData
 from orca.errors import OrcaError, RuntimeUnavailableError
-from orca.model.ids import ProjectName
+from orca.model.event import EventKind, Severity
+from orca.model.ids import ProjectName, display_name
 from orca.model.spec import RuntimeKind
 
 if TYPE_CHECKING:
     from node.runtime.docker import DockerRuntime
+
+
+def _record_warning(context: NodeContext, workload: Workload, warning: str) -> None:
+    message = f"Docker warns about {display_name(workload.service)}.{workload.slot + 1}: {warning}"
+    context.record(EventKind.ALLOCATION_WARNED, message, Severity.WARNING, workload.service)
 
 
 class Runtimes:
@@ -56,6 +63,7 @@ class Runtimes:
             self.docker = docker.DockerRuntime(
                 cluster, node, context.clock.host, base_url=url, spool_dir=path, engine_name=engine_name
             )
+            self.docker.on_warning.subscribe(partial(_record_warning, context))
             self.by_kind[RuntimeKind.DOCKER] = self.docker
             self.volumes[RuntimeKind.DOCKER] = self.docker.volume_data
             self.binds = self.docker.volume_data.of_binds(self.bind_sources)

@@ -105,19 +105,23 @@ class _Tunnel:
         ssh = self._spawn(stack, argv)
         wait_s = PROMPT_S if MAY_PROMPT.get() and os.isatty(2) else timeout_s + LOGIN_S
         self._session.settimeout(wait_s)
+        said = ""
         try:
             self._session.sendall(program)
             while line := _read_line(self._session):  # skips what the login scripts print
                 if line.endswith(ssh_multiplexer.GREETING):
                     self._session.settimeout(None)
                     return
+                said = _printable(line) or said  # a server that turns the user away says why here
         except TimeoutError as error:
             raise ConnectionError(self._errors() or f"no SSH login within {wait_s:g} s") from error
         except ConnectionError:
             pass
         with contextlib.suppress(subprocess.TimeoutExpired):
             ssh.wait(timeout_s)  # the host's error message may arrive after the end of its output
-        raise ConnectionError(self._errors() or f"ssh exited with code {ssh.returncode}")
+        raise ConnectionError(
+            "; ".join(filter(None, (said, self._errors()))) or f"ssh exited with code {ssh.returncode}"
+        )
 
     def _spawn(self, stack: contextlib.ExitStack, argv: list[str]) -> "subprocess.Popen[bytes]":
         """Start `ssh` and its watchdog. Closing `stack` ends both."""

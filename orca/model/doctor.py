@@ -7,6 +7,7 @@ import msgspec
 from orca.model.container_engine import ContainerEngine
 from orca.model.core_api_view import Observation
 from orca.model.event import Severity
+from orca.model.firewall import Firewall
 from orca.model.ids import NodeId
 from orca.model.node import RuntimeState
 from orca.model.units import WallMs
@@ -97,6 +98,33 @@ class ModelReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
     is_fault: bool = False
 
 
+class Finding(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """A current or upcoming problem. `mend` is the command or setting that fixes it.
+
+    Findings with the same `cause` are shown together.
+    """
+
+    severity: Severity
+    subject: str
+    message: str
+    mend: str = ""
+    cause: str = ""
+
+
+class HostReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The result of a node's check of its host.
+
+    `firewalls` is null if the rules are unknown. Of the `ingress_ports`, the host's own rules let clients reach the
+    `open_ports`.
+    """
+
+    findings: tuple[Finding, ...] = ()
+    firewalls: tuple[Firewall, ...] | None = None
+    ingress_ports: tuple[int, ...] = ()
+    open_ports: tuple[int, ...] = ()
+    public_addresses: tuple[str, ...] = ()
+
+
 class NodeReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """A node's report on itself and its connections.
 
@@ -106,7 +134,8 @@ class NodeReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     `possible_relays` describes local programs that need no API token, and that might be tunnels or proxies.
     `store_problem`, if set, explains why it cannot store changes, and so cannot vote. `dial_problem`, if set,
     explains why peers cannot connect to it. `address_problem` is set if its host has lost the address that it
-    advertises. `witness_problem` says why it is not a witness, although its settings ask for that.
+    advertises. `witness_problem` says why it is not a witness, although its settings ask for that. `host` is null up
+    to release 0.5.0.
     """
 
     node: NodeId
@@ -131,6 +160,7 @@ class NodeReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     address_problem: str = ""
     witness_problem: str = ""
     model: ModelReport = ModelReport()
+    host: HostReport | None = None
 
 
 class NodeExamination(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -147,19 +177,6 @@ class NodeExamination(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=T
     clock_offset_ms: int = 0
     clock_error_ms: int = 0
     is_voter: bool = False
-
-
-class Finding(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A current or upcoming problem. `mend` is the command or setting that fixes it.
-
-    Findings with the same `cause` are shown together.
-    """
-
-    severity: Severity
-    subject: str
-    message: str
-    mend: str = ""
-    cause: str = ""
 
 
 class DoctorReply(msgspec.Struct, frozen=True, kw_only=True):

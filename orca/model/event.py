@@ -31,6 +31,7 @@ class EventKind(OpenEnum):
     ROLLOUT_RESUMED = "rollout.resumed"
     ALLOCATION_PLACED = "allocation.placed"
     ALLOCATION_PREPARED = "allocation.prepared"
+    ALLOCATION_WARNED = "allocation.warned"
     ALLOCATION_STARTED = "allocation.started"
     ALLOCATION_ADOPTED = "allocation.adopted"
     ALLOCATION_READY = "allocation.ready"

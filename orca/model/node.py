@@ -16,12 +16,16 @@ WITNESS_REFUSAL: Final = "is a witness, which only votes"
 
 
 class RuntimeState(msgspec.Struct, frozen=True, kw_only=True):
-    """Availability of a node's runtime. `reason` explains why it is unavailable."""
+    """Availability of a node's runtime. `reason` explains why it is unavailable.
+
+    `missing_capabilities` are the kinds of limit that Docker cannot enforce, such as `MemoryLimit`.
+    """
 
     kind: RuntimeKind
     is_available: bool
     version: str = ""
     reason: str = ""
+    missing_capabilities: tuple[str, ...] = ()
 
 
 class HeldPort(msgspec.Struct, frozen=True, kw_only=True):

@@ -1,6 +1,7 @@
 """Orca moves in on a server whose ports 80 and 443 are in use, and no reboot changes who has them."""
 
 import json
+import re
 import subprocess
 
 import pytest
@@ -31,7 +32,7 @@ domain = "blog.test"
 
 @pytest.fixture(scope="module")
 def cluster():
-    with powered_off_cluster([current_docker()]) as made:
+    with powered_off_cluster([current_docker()], has_workstation=True) as made:
         yield made
 
 
@@ -71,6 +72,12 @@ def ingress_ports(host):
     return [view["port"] for view in host.ask("/v1/node")["ingress"]]
 
 
+def findings(cluster):
+    """Return the text of each finding of the operator's `orca doctor`."""
+    reply = json.loads(cluster.operator.orca("doctor", "--json").out)
+    return "\n".join(f"{found['severity']}: {found['message']}; {found.get('mend')}" for found in reply["findings"])
+
+
 def reboot(cluster):
     cluster.hosts[0].shut_down()
     cluster.power_on(*cluster.hosts)
@@ -89,6 +96,10 @@ def test_node_leaves_the_ports_to_compose_even_if_it_starts_first(cluster, host)
 
     wait_for_page(cluster, 80, "front")
     wait_for_page(cluster, 8080, "blog", "blog.test")
+    said = findings(cluster)
+    assert "leaves port 80 to the Compose project front, so its ingress uses 8080" in said
+    assert "leaves port 443 to the Compose project front" in said
+    assert "orca deploy --adopt" in said
 
 
 def test_failed_adoption_gives_the_ports_back(cluster, host):
@@ -127,6 +138,8 @@ def test_node_takes_its_port_back_from_a_program_that_started_first(cluster, hos
     cluster.wait_for_members()
     wait_for_page(cluster, 8080, "blog", "blog.test")
 
+    assert "error: has lost port 80 to httpd" in findings(cluster)
+
     host.docker("rm", "--force", intruder)
 
     wait_for_page(cluster, 80, "front")
@@ -147,6 +160,73 @@ def test_user_hands_a_port_over_to_a_proxy_with_workers(cluster, host):
     wait_for(lambda: ingress_ports(host) == [80, 443], "the ingress has both ports")
     wait_for_page(cluster, 80, "blog", "blog.test")
     wait_for(lambda: not host.run("ss", "-Hltn", "sport = :8443").out, "the fallback port is closed")
+
+
+def test_host_check_of_a_sound_host_finds_nothing_and_leaves_nothing(host):
+    listings = (("ps", "-aq"), ("images", "-aq"), ("volume", "ls", "-q"))
+    before = [sorted(host.docker(*words).split()) for words in listings]
+
+    (node,) = host.ask("/v1/doctor")["nodes"]
+
+    assert node["report"]["host"] == {"firewalls": [], "ingress_ports": [80, 443], "open_ports": [80, 443]}
+    assert [sorted(host.docker(*words).split()) for words in listings] == before
+
+
+def test_doctor_finds_a_firewall_outside_the_host_by_connecting(cluster, host):
+    """A rule in the raw table stands in for the provider, because the node does not read that table."""
+    rule = ("PREROUTING", "-t", "raw", "-p", "tcp", "--dport", "443", "-j", "DROP")
+    host.network.run("iptables", "-A", *rule)
+    said = findings(cluster)
+    host.network.run("iptables", "-D", *rule)
+
+    assert "cannot be reached from this machine on port 443 of n1: timed out" in said
+    assert "provider's firewall" in said
+    assert "port 80" not in said
+
+
+@pytest.mark.parametrize(
+    ("close", "program", "undo"),
+    [
+        ("iptables -A INPUT -p tcp --dport 80 -j DROP", "iptables", "iptables -D INPUT 1"),
+        ("ufw allow 22/tcp && ufw allow 443/tcp && ufw --force enable", "ufw", "ufw disable"),
+    ],
+    ids=["iptables", "ufw"],
+)
+def test_advice_is_for_the_firewall_in_use_and_opens_the_port(cluster, host, close, program, undo):
+    host.run("sh", "-c", close).good()
+
+    (command,) = re.findall("no clients on port 80.*?allow everyone with `(.+?)`", findings(cluster))
+    host.run("sh", "-c", command).good()
+
+    assert command.split()[0] == program
+    assert "port 80" not in findings(cluster)
+    wait_for_page(cluster, 80, "blog", "blog.test")
+    host.run("sh", "-c", undo).good()
+    host.network.unblock()
+
+
+def test_limit_that_docker_drops_is_reported(cluster, host):
+    if host.run("umount", "/sys/fs/cgroup/memory").code:
+        pytest.skip("only cgroup v1 can hide a controller from one host")
+    host.restart_engine()
+    wait_for(lambda: "MemoryLimit" in str(host.ask("/v1/node")["facts"]["runtimes"]), "the node has noticed")
+
+    done = host.deploy(f'{BLOG}[service.resources]\nmemory = "32Mi"\n')
+
+    assert "the `memory` limit of" in done.out + done.err
+    assert "Limitation discarded" in host.orca("events").out
+    assert "cgroup_enable=memory" in findings(cluster)
+
+
+def test_engine_that_cannot_see_shipped_files_is_an_error(cluster, host, monkeypatch):
+    command = type(host.engine).command
+    confine = ("unshare", "--mount", "sh", "-c", f'mount -t tmpfs none {host.data} && exec "$@"', "sh")
+    monkeypatch.setattr(type(host.engine), "command", lambda engine, on: [*confine, *command(engine, on)])
+    host.restart_engine()
+
+    wait_for(lambda: "error: has a Docker that cannot start a container" in findings(cluster), "the doctor names it")
+
+    assert "orca-host-check" not in host.docker("images")
 
 
 @pytest.mark.parametrize("restart", ["reload", "reboot"])

@@ -40,6 +40,7 @@ from node.proxy.published_web_ports import ForGate
 from node.proxy.routing.route_table import Target
 from node.proxy.server import ProxyServer
 from node.proxy.transport.buffered_socket import bare_socket, reset_socket
+from orca.model.allocation import Phase
 from orca.model.event import EventKind, Severity
 from orca.model.failover import WriteHold
 from orca.model.ids import AllocationId, NodeId
@@ -157,10 +158,13 @@ class Gate:
         """Give the ingress a relayed port 80 or 443 that a replica or a gate has here, but never another program's."""
         own = {entrance.port for entrance in self._processes.listeners if entrance.kind == FOR_CLIENTS}
         for port in self._table.ports.keys() & self._web_ports.schemes:
-            is_changing_hands = port in own or self._is_handed_over(port)
-            if self._web_ports.is_left(port) and (is_changing_hands or port in self._web_ports.vacated):
+            # A replica that cannot start, because another program has its port, has nothing to hand over.
+            statuses = map(self._context.observed.statuses.get, self._docker_publishers(port))
+            has_replica = any(status and status.phase in {Phase.RUNNING, Phase.STOPPING} for status in statuses)
+            if self._web_ports.is_left(port) and (has_replica or port in own or port in self._web_ports.vacated):
                 self._web_ports.claim(port)
-            is_served = is_changing_hands or self._web_ports.has(port)
+
+            is_served = has_replica or port in own or self._web_ports.has(port)
             self._network.port_restrictions.set_listen_failure(port, "" if is_served else "another program has it")
 
     def _on_held_changed(self, held: Sequence[HeldService]) -> None:
@@ -222,10 +226,16 @@ class Gate:
 
     def _is_handed_over(self, port: int) -> bool:
         """Return whether a container on this node may still have `port` from Docker."""
+        return any(self._docker_publishers(port))
+
+    def _docker_publishers(self, port: int) -> Iterator[AllocationId]:
+        """Yield the replicas on this node that ask Docker for `port`."""
         state = self._cluster.replica.state
-        specs = map(state.spec_of, state.allocation_table.of_node(self._context.identity.node).values())
-        by_docker = [bound for spec in specs for bound in spec.ports if not spec.is_relayed(bound)]
-        return any(bound.host_port == port and bound.protocol is Protocol.TCP for bound in by_docker)
+        for allocation in state.allocation_table.of_node(self._context.identity.node).values():
+            spec = state.spec_of(allocation)
+            for bound in spec.ports:
+                if bound.host_port == port and bound.protocol is Protocol.TCP and not spec.is_relayed(bound):
+                    yield allocation.id
 
     def _on_listen_failure(self, port: int, reason: str) -> None:
         self._network.port_restrictions.set_listen_failure(port, reason)

@@ -8,6 +8,7 @@ from node.cluster.membership.peer_facts import DIAL_FIX
 from orca.model.alert import AlertView
 from orca.model.doctor import Finding, LinkKind, LinkView, NodeExamination, NodeReport, PathKind
 from orca.model.event import Severity
+from orca.model.firewall import opening_advice
 from orca.model.ids import NodeId
 from orca.model.spec import RuntimeKind
 from orca.model.units import WallMs, format_duration
@@ -42,6 +43,7 @@ def find_problems(nodes: Sequence[NodeExamination]) -> tuple[Finding, ...]:
         *(finding for report in reports for finding in _node_findings(report)),
         *_versions(reports),
         *_discovery_findings(reports),
+        *(finding for report in reports if report.host for finding in report.host.findings),
         *_engine_findings(reports),
         *_model_findings(reports),
         *_local_access_findings(reports),
@@ -136,7 +138,7 @@ def _missing(
 
 def _links(reports: Sequence[NodeReport], names: dict[NodeId, str]) -> Iterator[Finding]:
     by_way = {(report.node, link.peer, link.kind): link for report in reports for link in report.links}
-    present = {report.node for report in reports}
+    present = {report.node: report for report in reports}
     for (node, peer, kind), link in by_way.items():
         if link.is_good:
             if link.problem and peer in present:
@@ -147,7 +149,7 @@ def _links(reports: Sequence[NodeReport], names: dict[NodeId, str]) -> Iterator[
                         f"cannot connect to {names.get(peer, peer)} over {_link_name(kind)} at {link.address} (one-way "
                         f"link: they use the connection that the peer opened; {link.problem})"
                     ),
-                    mend=_firewall(names.get(peer, peer), link),
+                    mend=_link_fix(present[peer], link),
                     cause=_link_cause(link),
                 )
             if link.rtt_ms is not None and link.rtt_ms > RTT_WARNING_MS:
@@ -168,7 +170,7 @@ def _links(reports: Sequence[NodeReport], names: dict[NodeId, str]) -> Iterator[
             severity=Severity.ERROR,
             subject=names[node],
             message=f"cannot reach {where} ({way}; {link.problem})",
-            mend=_firewall(names.get(peer, peer), link),
+            mend=_link_fix(present[peer], link),
             cause=_link_cause(link),
         )
 
@@ -182,12 +184,13 @@ def _link_cause(link: LinkView) -> str:
     return "link-certificate" if is_rejected else f"link-{link.kind.value}"
 
 
-def _firewall(peer: str, link: LinkView) -> str:
-    port = link.address.rpartition(":")[2]
-    protocol = "udp" if link.kind is LinkKind.UDP else "tcp"
+def _link_fix(peer: NodeReport, link: LinkView) -> str:
     if _link_cause(link) == "link-certificate":
-        return f"on {peer}: run `orca ca show`; if the certificate is invalid, rejoin with a new token"
-    return f"on {peer}: `iptables -I INPUT -p {protocol} --dport {port} -j ACCEPT`; also check other firewalls"
+        return f"on {peer.name}: run `orca ca show`; if the certificate is invalid, rejoin with a new token"
+    address, _, port = link.address.rpartition(":")
+    protocol = "udp" if link.kind is LinkKind.UDP else "tcp"
+    firewalls = None if peer.host is None else peer.host.firewalls
+    return f"on {peer.name}: {opening_advice(firewalls, address, [f'{port}/{protocol}'])}"
 
 
 def _paths(reports: Sequence[NodeReport], names: dict[NodeId, str]) -> Iterator[Finding]:

@@ -22,7 +22,7 @@ from node.store.raft_log_file import SPARE_BYTES
 from orca.clock_rng_ids import Clock
 from orca.config import GOSSIP_PORT
 from orca.model.container_engine import ContainerEngine
-from orca.model.doctor import DiskView, ModelReport, NodeReport, TunnelReport
+from orca.model.doctor import DiskView, HostReport, ModelReport, NodeReport, TunnelReport
 from orca.model.ids import NodeId
 from orca.model.member_view import MemberView
 from orca.model.node import NodeFacts
@@ -152,6 +152,7 @@ def make_doctor(  # noqa: PLR0913 - injected dependencies
     engine: Callable[[], Awaitable[ContainerEngine]],
     *,
     model: Callable[[], Awaitable[ModelReport]],
+    host: Callable[[], Awaitable[HostReport]],
 ) -> Doctor:
     """Create this node's doctor."""
 
@@ -162,9 +163,17 @@ def make_doctor(  # noqa: PLR0913 - injected dependencies
         return [msgspec.structs.replace(way, gossip=None) for way in found]
 
     async def report() -> NodeReport:
-        return msgspec.structs.replace(
-            await own.make(), tunnel=await tunnel(), engine=await engine(), model=await model()
-        )
+        checked: list[HostReport] = []
+
+        async def check_host() -> None:
+            checked.append(await host())
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(check_host)  # it and the model's test each take much of the time that a report has
+            rest = msgspec.structs.replace(
+                await own.make(), tunnel=await tunnel(), engine=await engine(), model=await model()
+            )
+        return msgspec.structs.replace(rest, host=checked[0])
 
     return Doctor(mesh, clock, ways=ways, codec=membership.codec, own=report)
 

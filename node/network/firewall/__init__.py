@@ -2,7 +2,7 @@
 
 `host_rules` reads the kernel's rules, whichever program wrote them, and `nftables` translates the native ones.
 `known_restrictions` remembers every node's `DOCKER-USER` chain. From these, `closed_ports` decides which ports a node
-must keep closed, and which its firewall closes.
+must keep closed, and which its firewall closes. `detection` names the program in which a port must be opened.
 
-A test connection cannot replace the rules. Only other nodes could make it, and firewalls treat them unlike clients.
+A test connection cannot replace the rules, because firewalls treat other nodes and the operator unlike clients.
 """

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from node.network.address_set import AddressSet
+from node.network.firewall.detection import firewall_of, input_chains
 from node.network.iptables.port_access import (
     BLOCKING,
     USER_CHAIN,
@@ -16,7 +17,6 @@ from node.network.iptables.port_access import (
     Packet,
     PortAccess,
     Rule,
-    Table,
     filter_program,
 )
 from orca.model.ingress import RelayedPort
@@ -33,8 +33,7 @@ class HostPorts:
         self._host = host
         self._version = version
         self._access = PortAccess([host], version, restrictions)
-        table = Table(host)
-        self._chains = (InputChain("", "INPUT", table.drops_input, table.chains), *host.native_chains)
+        self._chains = input_chains(host)
 
     def banned(self, port: RelayedPort) -> AddressSet | None:
         """Return the clients that are banned from `port`; None if it is open only to a few."""
@@ -62,11 +61,13 @@ class HostPorts:
             if is_restricted and not chain.table and not self._access.loses_clients(port):
                 continue
 
-            for_all, for_some = _allow_commands(chain, port.listen, self._version)
+            firewall = firewall_of(chain, self._version)
+            for_all = firewall.allow(port.listen)
+            for_some = firewall.allow(port.listen, source=_NETWORK)
             fix = f"allow everyone with `{for_all}`, or only some clients with `{for_some}`"
             if is_restricted:
                 fix = f"allow only the clients that {USER_CHAIN} admits, with `{for_some}`"
-            if for_all.startswith(("ip", "nft")):
+            if firewall.forgets_rules:
                 fix += ", and make that rule permanent"
             reason = "the host's firewall blocks it" + (" on IPv6" if self._version == 6 else "")
             return ClosedPort(port=port.listen, reason=reason, fix=fix)
@@ -145,22 +146,3 @@ def restriction_fix(port: int, version: int) -> str:
         f"keep the same clients out in INPUT on every node, as with `{filter_program(version)} -I INPUT -i INTERFACE "
         f"! -s {_NETWORK} -p tcp --dport {port} -j DROP`, and make that rule permanent"
     )
-
-
-def _allow_commands(chain: InputChain, port: int, version: int) -> tuple[str, str]:
-    """Return the commands that open `port` to everyone and to one network, for the program that wrote `chain`."""
-    if chain.rules.keys() & {"ufw-before-input", "ufw6-before-input"}:
-        return f"ufw allow {port}/tcp", f"ufw allow from {_NETWORK} to any port {port} proto tcp"
-
-    if chain.table == "inet firewalld" or "INPUT_ZONES" in chain.rules:
-        # Without a reload, which would drop the rules that are not permanent.
-        command = "firewall-cmd {0} && firewall-cmd --permanent {0}"
-        rich_rule = f"rule family=ipv{version} source address={_NETWORK} port port={port} protocol=tcp accept"
-        return command.format(f"--add-port={port}/tcp"), command.format(f"--add-rich-rule='{rich_rule}'")
-
-    if chain.table:
-        insert = f"nft insert rule {chain.table} {chain.name} tcp dport {port}"
-        return f"{insert} accept", f"{insert} {'ip' if version == 4 else 'ip6'} saddr {_NETWORK} accept"
-
-    insert = f"{filter_program(version)} -I INPUT -p tcp --dport {port}"
-    return f"{insert} -j ACCEPT", f"{insert} -s {_NETWORK} -j ACCEPT"

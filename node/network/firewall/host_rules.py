@@ -6,11 +6,13 @@ from typing import Any, Final
 import msgspec
 import trio
 
+from node.network.firewall.detection import active_firewalls
 from node.network.firewall.nftables import translate_rules
 from node.network.host_commands import run_command
 from node.network.iptables.commands import Kernel
 from node.network.iptables.port_access import ANY_INTERFACE, HostFilter, InputChain, filter_program
 from orca.errors import RuntimeUnavailableError
+from orca.model.firewall import Firewall
 
 _CONTAINER_INTERFACES: Final = ("br-", "docker", "orca", "veth")
 
@@ -27,7 +29,7 @@ def without_rules(name: str) -> HostFilter:
     return HostFilter(name=name, listing="", interfaces=(ANY_INTERFACE,))
 
 
-async def read_filter(name: str, version: int, cluster_range: IPv4Network) -> HostFilter:
+async def read_filter(name: str, version: int, cluster_range: IPv4Network | None = None) -> HostFilter:
     """Return the rules for one IP version. Raises RuntimeUnavailableError."""
     if version == 6 and not await trio.Path("/proc/net/if_inet6").exists():
         return HostFilter(name=name, listing="", interfaces=())
@@ -39,7 +41,7 @@ async def read_filter(name: str, version: int, cluster_range: IPv4Network) -> Ho
     routes.sort(key=lambda route: route.dst != "default")
 
     interfaces: list[str] = []
-    networks = [str(cluster_range)] if version == 4 else []
+    networks = [str(cluster_range)] if cluster_range and version == 4 else []
     uplinks = {route.dev for route in routes if route.dst == "default"}
     for route in routes:
         if route.dev.startswith(_CONTAINER_INTERFACES) and route.dev not in uplinks:
@@ -57,6 +59,20 @@ async def read_filter(name: str, version: int, cluster_range: IPv4Network) -> Ho
         container_networks=tuple(networks),
         native_chains=await _native_chains(version),
     )
+
+
+async def read_firewalls() -> tuple[Firewall, ...] | None:
+    """Return the firewalls that filter this host's incoming packets; None if the rules cannot be read."""
+    if Kernel.unsupported_reason():
+        return None
+    firewalls: list[Firewall] = []
+    for version in (4, 6):
+        try:
+            firewalls += active_firewalls(await read_filter("", version), version)
+        except (RuntimeUnavailableError, ValueError):
+            if version == 4:  # many hosts have no ip6tables
+                return None
+    return tuple(firewalls)
 
 
 async def _native_chains(version: int) -> tuple[InputChain, ...]:

@@ -4,15 +4,34 @@ Docker updates its container list only after it has saved a container's state. O
 is therefore listed as created or exited for as long as it runs. An inspection always has the true state.
 """
 
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from node.runtime.docker.errors import DockerApiError
 from node.runtime.docker.network.networks import bridge_name
-from node.runtime.docker.ownership import LABEL_CLUSTER
+from node.runtime.docker.ownership import LABEL_CLUSTER, LABEL_SERVICE
 from node.runtime.network_attachment_types import Outsider, PublishedPort
 
 if TYPE_CHECKING:
     import docker
+
+
+class Publisher(NamedTuple):
+    """A container that publishes a port. It may be a replica of Orca's `service`, or part of a `compose_project`."""
+
+    name: str
+    service: str
+    compose_project: str
+
+
+def publishers(client: "docker.APIClient", port: int) -> list[Publisher]:
+    """Return the running containers that publish a TCP port on the host. Blocks."""
+    found = []
+    for entry in client.containers():
+        labels = entry.get("Labels") or {}
+        if any((bound.get("PublicPort"), bound["Type"]) == (port, "tcp") for bound in entry.get("Ports") or ()):
+            name = entry["Names"][0].lstrip("/")
+            found.append(Publisher(name, labels.get(LABEL_SERVICE, ""), labels.get("com.docker.compose.project", "")))
+    return found
 
 
 def running_with_mounts(client: "docker.APIClient", filters: dict[str, Any] | None = None) -> list[dict[str, Any]]:

@@ -12,6 +12,8 @@ import msgspec
 import structlog
 import trio
 
+from node.core.callback_hooks import Hook
+from node.core.engine_limits import missing_capabilities
 from node.runtime.docker.compose_projects import ComposeProjects
 from node.runtime.docker.container import operations as container_operations
 from node.runtime.docker.container.create_request import create_body, endpoints_of, instance_filter, networks_of
@@ -42,6 +44,7 @@ from node.runtime.docker.engine.response_parser import (
     read_version,
 )
 from node.runtime.docker.engine.sdk_threads import SdkPool
+from node.runtime.docker.engine.trial_container import TrialContainer
 from node.runtime.docker.errors import DockerApiError, as_error
 from node.runtime.docker.image.durability import ImageDurability
 from node.runtime.docker.image.inventory import ImageInventory
@@ -54,7 +57,7 @@ from node.runtime.docker.network.networks import Networks
 from node.runtime.docker.network.request import resolver_body
 from node.runtime.docker.network.resolv_conf import ResolvConfFiles
 from node.runtime.docker.ownership import LABEL_POST_START, LABEL_PRE_STOP, LABEL_SERVICE
-from node.runtime.docker.running_containers import outsiders, published_ports
+from node.runtime.docker.running_containers import Publisher, outsiders, published_ports, publishers
 from node.runtime.docker.streams.attach import open_attachment
 from node.runtime.docker.streams.client_session import client_session
 from node.runtime.docker.streams.exec import open_exec
@@ -158,6 +161,9 @@ class DockerRuntime:
         self.movable_images = ImageTransfer(self._engine, self.calls, durability)
         self.volume_data = DockerVolumeData(cluster, self._engine, self.calls, engine_name, spool_dir=spool_dir)
         self.sandbox = Sandbox(cluster, node, self._engine, self.calls)
+        self.trial_container = TrialContainer(self.calls, node)
+        self.on_warning = Hook[[Workload, str]]()
+        """Receives each warning of the engine about a new container, such as a setting that it has dropped."""
         self.pause_gate = PauseGate()
         self.volume_paths = DockerVolumePaths(cluster, self.calls)
         self._resolv_conf = ResolvConfFiles(None if spool_dir is None else spool_dir / "resolv-conf")
@@ -239,13 +245,15 @@ class DockerRuntime:
     async def _follow_engine(self, nursery: trio.Nursery, publish: Publish, report: Report) -> tuple[bool, str]:
         """Follow the engine until it is lost; return whether it was ever connected, and the reason for the loss."""
         was_up = False
+        missing: tuple[str, ...] = ()
 
         def synced(listed: tuple[ListedContainer, ...]) -> None:
             nonlocal was_up
             was_up = True
             self._take_listing(listed)
             self.calls.open(nursery, self._version.api_version)
-            report(RuntimeState(kind=self.kind, is_available=True, version=self._version.version))
+            version = self._version.version
+            report(RuntimeState(kind=self.kind, is_available=True, version=version, missing_capabilities=missing))
 
         async def handle(event: EngineEvent) -> None:
             await self._take_event(event, publish)
@@ -254,6 +262,7 @@ class DockerRuntime:
         try:
             self._version = read_version(await self._watch.connect())
             self._engine.api_version, self._has_init = self._version.api_version, self._version.has_init
+            missing = missing_capabilities(await self.system_info())
             await self._watch.follow(synced, handle)
         except EngineLostError as error:
             return was_up, f"lost the connection to Docker at {url}: {error.reason}"
@@ -388,11 +397,11 @@ class DockerRuntime:
 
     async def data_root(self) -> str:
         """Return the engine's data directory, or empty if it is unknown."""
-        return str((await self._system_info()).get("DockerRootDir", ""))
+        return str((await self.system_info()).get("DockerRootDir", ""))
 
     async def firewall_backend(self) -> str:
         """Return the engine's firewall backend, such as "iptables" or "nftables+firewalld"; empty if it is unknown."""
-        told = await self._system_info()
+        told = await self.system_info()
         backend = told.get("FirewallBackend")
         return str(backend.get("Driver", "")) if isinstance(backend, dict) else "iptables" if told else ""
 
@@ -404,13 +413,18 @@ class DockerRuntime:
         """Return the running containers that Orca did not create. Raises RuntimeUnavailableError."""
         return await self._list("list_outsiders", outsiders)
 
+    async def publisher_of(self, port: int) -> Publisher | None:
+        """Return the running container that publishes a TCP port. Raises RuntimeUnavailableError."""
+        return next(iter(await self._list("list_publishers", lambda client: publishers(client, port))), None)
+
     async def _list(self, name: str, read: Callable[[Any], list[_Listed]]) -> list[_Listed]:
         try:
             return await self.calls.query(name, read)
         except DockerApiError as refusal:
             raise RuntimeUnavailableError(f"Docker cannot list its containers: {refusal.message}") from refusal
 
-    async def _system_info(self) -> dict[str, object]:
+    async def system_info(self) -> dict[str, object]:
+        """Return the engine's "SystemInfo"; empty if it is unknown."""
         try:
             told = await self._engine.get_json("/info", timeout_s=INSPECT_TIMEOUT_S)
         except (RuntimeUnavailableError, DockerApiError, *UNREADABLE):
@@ -479,7 +493,7 @@ class DockerRuntime:
             if self._cluster_network is not None:
                 await self._cluster_network.prepare_start(workload.spec.project)
             try:
-                container = await self.calls.change(
+                container, warnings = await self.calls.change(
                     "create",
                     workload.allocation,
                     lambda client: container_operations.create(
@@ -491,6 +505,8 @@ class DockerRuntime:
                     await self._create(workload, names, volumes)
                     return
                 raise as_error(refusal, f"create replica {workload.allocation} of {workload.service}") from refusal
+            for warning in warnings:
+                self.on_warning(workload, warning)
             record = self._records.get(workload.allocation)
             if record is None or record.container != container:
                 record = self._add(workload.allocation, container, names, body["Labels"])

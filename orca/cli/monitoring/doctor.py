@@ -27,7 +27,8 @@ EXIT_FOUND: Final = 1
     option("--links", "shows_links", is_flag=True, help="Show all links and findings, even in large clusters."),
     more=(
         "Checks every node's connectivity on each port and protocol, and its clock, runtimes, disk, certificate and "
-        "language model. Exits with code 1 if it finds an error. With --if-lost, it reports instead what would be down "
+        "language model. It also connects to each ingress from this machine, and starts a test container on each node. "
+        "Exits with code 1 if it finds an error. With --if-lost, it reports instead what would be down "
         "and for how long, which data would be lost, and how to prevent that; a lasting outage or lost data is an "
         "error."
     ),
@@ -45,12 +46,30 @@ async def doctor_command(session: Session, lost: str | None, predicts_loss: bool
         return await _predict_loss(session, lost or "")
     console = session.console
     async with session.client() as client:
-        reply = await client.doctor()
+        reply = await _with_outside_view(session, await client.doctor())
     if console.as_json:
         console.data(reply)
     else:
         show(reply, console, shows_links=shows_links)
     return EXIT_FOUND if any(one.severity is Severity.ERROR for one in reply.findings) else 0
+
+
+async def _with_outside_view(session: Session, reply: "DoctorReply") -> "DoctorReply":
+    from urllib.parse import urlsplit
+
+    import trio
+    from msgspec.structs import replace
+
+    from orca.client.contexts import ContextStore
+    from orca.client.ssh import parse_destination
+    from orca.commands.host_check import unreachable_ports
+
+    saved = ContextStore(session.console.environ).load().contexts[session.context].nodes if session.context else ()
+    by_ssh = [node for node in saved if node.address.startswith("ssh://")]
+    destinations = {node.id: parse_destination(urlsplit(node.address).netloc) for node in by_ssh}
+    reports = [node.report for node in reply.nodes if node.report is not None]
+    unreachable = await trio.to_thread.run_sync(unreachable_ports, reports, destinations)
+    return replace(reply, findings=(*reply.findings, *unreachable))
 
 
 async def _predict_loss(session: Session, node: str) -> int:
@@ -138,6 +157,7 @@ def _show_nodes(reply: "DoctorReply", console: "Console") -> None:
         Column("DISK FREE", is_number=True),
         Column("CERTIFICATE", is_number=True),
         Column("VERSION", shrinks_to=6),
+        Column("INGRESS"),
     )
     rows: list[list[Cell | str]] = []
     for one in reply.nodes:
@@ -147,7 +167,7 @@ def _show_nodes(reply: "DoctorReply", console: "Console") -> None:
         votes = ("yes" if can_store else "unable") if one.is_voter else "-"
         if report is None:
             age = "never seen" if one.heard_age_ms is None else f"seen {format_span(one.heard_age_ms)} ago"
-            rows.append([name, Cell(f"none, {age}", "red"), votes, "-", "-", "-", "-"])
+            rows.append([name, Cell(f"none, {age}", "red"), votes, "-", "-", "-", "-", "-"])
             continue
         free = min((disk.free_bytes / disk.total_bytes for disk in report.disks if disk.total_bytes), default=None)
         ends = report.certificate_ends_at_ms
@@ -160,6 +180,7 @@ def _show_nodes(reply: "DoctorReply", console: "Console") -> None:
                 "-" if free is None else f"{free:.0%}",
                 "-" if ends is None else f"{format_span(max(0, ends - report.at_ms))} left",
                 clean(report.version),
+                ", ".join(map(str, report.host.ingress_ports if report.host else ())) or "-",
             ]
         )
     console.table(columns, rows)

@@ -6,6 +6,7 @@ from typing import NamedTuple
 
 from orca.client.ssh import SshDestination
 from orca.errors import InvalidRequestError, NotAvailableError, Problem
+from orca.model.firewall import Firewall, opening_advice
 from orca.model.ingress_facts import host_address
 
 
@@ -86,7 +87,11 @@ def candidate_addresses(
     return list(map(str, allowed))
 
 
-def choose_addresses(candidates: Mapping[str, Sequence[str]], failed: Sequence[Probe]) -> dict[str, str]:
+def choose_addresses(
+    candidates: Mapping[str, Sequence[str]],
+    failed: Sequence[Probe],
+    firewalls: Mapping[str, Sequence[Firewall] | None],
+) -> dict[str, str]:
     """Return each host's best address without a failed probe. Raises NotAvailableError if a host has none."""
 
     def best(host: str) -> str:
@@ -99,16 +104,16 @@ def choose_addresses(candidates: Mapping[str, Sequence[str]], failed: Sequence[P
             blocked.setdefault((one.source, one.target), []).append(one.port)
     if not blocked:
         return chosen
-    (source, target), ports = next(iter(blocked.items()))
-    number, protocol = ports[0].split("/")
+
+    problems = []
+    for (source, target), ports in blocked.items():
+        advice = opening_advice(firewalls.get(target), chosen[target], ports, chosen[source])
+        message = f"{source} ({chosen[source]}) cannot reach {target} ({chosen[target]}) on {', '.join(ports)}"
+        problems += [Problem(message=message), Problem(message=f"  fix on {target}: {advice}")]
     raise NotAvailableError(
         "ports between the hosts are blocked",
-        problems=tuple(
-            Problem(message=f"{one} ({chosen[one]}) cannot reach {other} ({chosen[other]}) on {', '.join(closed)}")
-            for (one, other), closed in blocked.items()
-        ),
-        hint=f"allow them in the firewalls of the hosts and their provider, for example with `ufw allow from "
-        f"{chosen[source]} to any port {number} proto {protocol}` on {target}, or choose other addresses with "
-        "--advertise; then repeat the command. Hosts behind NAT need a VPN, such as Tailscale or WireGuard, on every "
-        "host; name its network, as in `--advertise 100.64.0.0/10`",
+        problems=tuple(problems),
+        hint="open them, or choose other addresses with --advertise; then repeat the command. Clients also need ports "
+        "80 and 443. Hosts behind NAT need a VPN, such as Tailscale or WireGuard, on every host; name its network, as "
+        "in `--advertise 100.64.0.0/10`",
     )

@@ -12,11 +12,12 @@ from orca.cli.output.console import Console
 from orca.cli.servers.addresses import Advertised, candidate_addresses, choose_addresses
 from orca.cli.servers.cluster_restore import ClusterRestore
 from orca.cli.servers.connection import Connection, HostStepError
+from orca.cli.servers.host_check import check_hosts
 from orca.cli.servers.hosts import ask_node, install_packages, on_each, read_state, take_over
 from orca.cli.servers.join_plan import check_not_removed, host_name, node_names
 from orca.cli.servers.node_settings import Settings, config_of, inherited, merged, parse_settings, render_settings
-from orca.cli.servers.port_check import cluster_ports, failed_probes, listening_ports
-from orca.cli.servers.prerequisites import btrfs_warning, buildkit_hint, check_platform, packages_to_install
+from orca.cli.servers.port_check import cluster_ports, failed_probes, listening_ports, read_firewalls
+from orca.cli.servers.prerequisites import buildkit_hint, check_platform, packages_to_install
 from orca.cli.servers.release_delivery import deliver_release
 from orca.cli.servers.remote import daemon, enrollment, ports, releases, trial
 from orca.cli.servers.remote.daemon import NodeState
@@ -148,14 +149,13 @@ class ClusterSetup:
             remember(host, self._states[host.label])
             if self._needs_docker(host) and (hint := buildkit_hint(host.survey)):
                 self._console.note(f"{host.label}: {hint}", "yellow")
-            if not config.witness and (warning := btrfs_warning(host.label, host.survey)):
-                self._console.note(warning, "yellow")
         self._console.note("waiting until the nodes are ready")
         ends_at = time.monotonic() + _MEMBERS_S
         while problem := next(filter(None, map(self._why_not_ready, self._named)), ""):
             if time.monotonic() > ends_at:
                 raise NotAvailableError(problem, hint="see `orca doctor`, and `journalctl -u orca` on that host")
             time.sleep(_POLL_S)
+        check_hosts(self._console, self._first, {self._states[host.label].node: host for host in self._named})
 
     def _present_settings(self, host: Connection) -> Settings:
         state = self._states[host.label]
@@ -224,7 +224,9 @@ class ClusterSetup:
         self._console.note("testing the ports between the hosts")
         candidates = on_each(self._hosts, candidates_of)
         wanted = {one.label: cluster_ports(self._configs[one], is_running=one not in self._new) for one in self._hosts}
-        return choose_addresses(candidates, failed_probes(self._hosts, candidates, wanted))
+        failed = failed_probes(self._hosts, candidates, wanted)
+        blocked = [host for host in self._hosts if any(probe.target == host.label for probe in failed)]
+        return choose_addresses(candidates, failed, on_each(blocked, read_firewalls))
 
     def _start_docker(self, host: Connection) -> None:
         if self._needs_docker(host) and not self._configs[host].docker_url:

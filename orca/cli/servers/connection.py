@@ -12,7 +12,7 @@ import shlex
 import subprocess
 import sys
 import tempfile
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final, ParamSpec, TypeVar, get_type_hints
@@ -58,6 +58,7 @@ _SSH_OPTIONS: Final = ("ServerAliveInterval=15", "ServerAliveCountMax=4")
 _PASSWORD_TRIES: Final = 3
 _PASSWORD_NEEDED: Final = re.compile(r"password|interactive authentication")
 """In the responses of the original sudo and of sudo-rs."""
+_OTHER_USER: Final = re.compile(r'login as the user "(\w[\w.-]*)"')
 
 
 class HostStepError(OrcaError):
@@ -113,7 +114,7 @@ class Connection:
         if code:
             raise HostStepError(
                 f"{self.label}: cannot install {', '.join(packages)}: {last_lines(output)}",
-                hint="fix apt on that host, or install them by hand; then repeat the command",
+                hint="let any update there finish, fix apt, or install them by hand; then repeat the command",
             )
         self._take_survey()
 
@@ -218,28 +219,31 @@ class Connection:
             raise self._lost() from error
 
     def _read_output(self) -> tuple[int, str]:
-        lines = []
-        while not (line := self._read_line()).startswith(_END):
+        lines: list[str] = []
+        while not (line := self._read_line(lines)).startswith(_END):
             lines.append(line)
         return int(line.split()[1]), "".join(lines)
 
-    def _read_line(self) -> str:
+    def _read_line(self, earlier: Sequence[str] = ()) -> str:
         assert self._ssh.stdout is not None
         line: bytes = self._ssh.stdout.readline()
         if not line.endswith(b"\n"):
-            raise self._lost()
+            raise self._lost("".join(earlier) + line.decode(errors="replace"))
         return line.decode(errors="replace")
 
-    def _lost(self) -> NodeUnreachableError:
+    def _lost(self, output: str = "") -> NodeUnreachableError:
         with suppress(subprocess.TimeoutExpired):
             self._ssh.wait(2)
-        reason = last_lines(os.pread(self._errors.fileno(), 65536, 0).decode(errors="replace")) or "ssh exited"
+        reason = last_lines(os.pread(self._errors.fileno(), 65536, 0).decode(errors="replace"))
         if not self.user:
-            return NodeUnreachableError(
-                f"cannot connect to {self.label}: {reason}", hint=f"check that `ssh {self.destination.url}` works"
-            )
+            # A server that turns a user away, as cloud images do with root, says why on standard output.
+            reason = "; ".join(filter(None, (reason, last_lines(output)))) or "ssh exited"
+            hint = f"check that `ssh {self.destination.url}` works"
+            if other := _OTHER_USER.search(output):
+                hint = f"name the host as {msgspec.structs.replace(self.destination, user=other[1])}"
+            return NodeUnreachableError(f"cannot connect to {self.label}: {reason}", hint=hint)
         return NodeUnreachableError(
-            f"lost the connection to {self.label}: {reason}",
+            f"lost the connection to {self.label}: {reason or 'ssh exited'}",
             hint="the host finishes its current step; repeat the command to continue",
         )
 

@@ -3,11 +3,14 @@
 import secrets
 from collections.abc import Mapping, Sequence
 
+import msgspec
+
 from orca.cli.servers.addresses import Probe
-from orca.cli.servers.connection import Connection
+from orca.cli.servers.connection import Connection, HostStepError
 from orca.cli.servers.hosts import on_each
 from orca.cli.servers.remote import ports
 from orca.config import HTTP_FALLBACK_PORT, HTTP_PORT, HTTPS_PORT, NodeConfig
+from orca.model.firewall import Firewall
 
 
 def cluster_ports(config: NodeConfig, *, is_running: bool) -> list[str]:
@@ -33,6 +36,14 @@ def listening_ports(config: NodeConfig) -> list[tuple[str, list[str]]]:
         if numbers[0]:
             found.append((address, [f"{number + config.port_offset}/tcp" for number in numbers]))
     return found
+
+
+def read_firewalls(host: Connection) -> tuple[Firewall, ...] | None:
+    """Return the firewalls that a host uses; None if they are unknown, or its release is too old to tell."""
+    try:
+        return msgspec.json.decode(host.call(ports.list_firewalls), type=tuple[Firewall, ...] | None)
+    except (HostStepError, msgspec.DecodeError):
+        return None
 
 
 def failed_probes(

@@ -35,8 +35,8 @@ _last_config: dict[str, dict[str, Any]] = {}
 
 def create(
     client: "docker.APIClient", workload: Workload, body: dict[str, Any], endpoints: dict[str, dict[str, Any]]
-) -> str:
-    """Create the container, connect it to the networks in `endpoints` and return its id.
+) -> tuple[str, list[str]]:
+    """Create the container and connect it to the networks in `endpoints`. Return its ID and the engine's warnings.
 
     A name conflict can come from an abandoned earlier attempt for the same allocation, whose container is then found by
     label and adopted. If something else has the name, the container is created without one.
@@ -54,7 +54,7 @@ def create(
         found = client.containers(all=True, filters={"label": labels})
         if found:
             set_addresses(client, str(found[0]["Id"]), endpoints)
-            return str(found[0]["Id"])
+            return str(found[0]["Id"]), []
         made = _post(client, body, None)
     container = str(made["Id"])
     try:
@@ -63,7 +63,7 @@ def create(
     except docker.errors.APIError:
         client.remove_container(container, v=True, force=True)
         raise
-    return container
+    return container, made.get("Warnings") or []
 
 
 def _has_own_init(client: "docker.APIClient", body: dict[str, Any]) -> bool:

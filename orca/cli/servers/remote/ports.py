@@ -8,6 +8,7 @@ import errno
 import json
 import select
 import socket
+import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -33,6 +34,11 @@ def interfaces() -> list[str]:
         for address in link["addr_info"]
         if address.get("scope") == "global" and not address.get("temporary")
     ]
+
+
+def list_firewalls() -> str:
+    """Return the host's firewalls as JSON, from the release whose Python runs this."""
+    return run("read the firewall's rules", sys.executable, "-I", "-m", "node.network.firewall")
 
 
 def check_free(places: list[tuple[str, list[str]]]) -> None:

@@ -4,11 +4,16 @@ import json
 import os
 import queue
 import subprocess
+from contextlib import closing
+from pathlib import Path
 
 import pytest
 
+from orca.cli.servers import connection
 from orca.cli.servers.remote.programs import StepError, run_with_progress
 from orca.cli.systemd.needrestart import exemption_text
+from orca.client.ssh import parse_destination
+from orca.errors import NodeUnreachableError
 from orca.weights.download_progress import reporting_growth
 
 
@@ -48,3 +53,45 @@ def test_download_reports_only_what_it_has_added(tmp_path):
         first_growth = next(line for line in iter(lines.get, None) if not line.startswith("0 "))
 
     assert first_growth == "2.0 MiB written so far"
+
+
+def put_on_path(monkeypatch, directory, **scripts):
+    for name, script in scripts.items():
+        (directory / name).write_text(f"#!/bin/sh\n{script}\n")
+        (directory / name).chmod(0o755)
+    monkeypatch.setenv("PATH", f"{directory}:{os.environ['PATH']}")
+
+
+@pytest.mark.parametrize(
+    ("script", "reason", "hint"),
+    [
+        ("""echo 'Please login as the user "opc" rather than the user "root".'; echo""", "Please login", "opc@a:2222"),
+        ("printf 'This account is currently not available.'", "not available", "ssh://root@a:2222"),
+        ("echo 'Permission denied (publickey).' >&2", "Permission denied", "ssh://root@a:2222"),
+    ],
+)
+def test_refused_login_shows_what_the_server_said(monkeypatch, tmp_path, script, reason, hint):
+    put_on_path(monkeypatch, tmp_path, ssh=f"{script}; exit 142")
+
+    host = connection.Connection(parse_destination("root@a:2222"))
+    with closing(host), pytest.raises(NodeUnreachableError, match=reason) as refusal:
+        host.log_in()
+
+    assert hint in refusal.value.hint
+
+
+@pytest.mark.parametrize(
+    ("message", "code", "attempts"),
+    [("E: Could not get lock /var/cache/apt/archives/lock", 0, 3), ("E: Unable to locate package", 1, 1)],
+)
+def test_installation_waits_only_for_a_lock(monkeypatch, tmp_path, message, code, attempts):
+    apt_get = f"""echo >>{tmp_path}/$1; [ $(wc -l <{tmp_path}/$1) -ge 3 ] || {{ echo '{message}'; exit 100; }}"""
+    put_on_path(monkeypatch, tmp_path, sleep="true", **{"apt-get": apt_get})
+    script = Path(connection.__file__).with_name("install_packages.sh").read_text()
+    script = script.replace("/var/cache", str(tmp_path)).replace("/run", str(tmp_path))
+
+    done = subprocess.run(["sh", "-c", script, "sh", "git"], capture_output=True, text=True, check=False)
+
+    assert done.returncode == code
+    assert (tmp_path / "install").read_text().count("\n") == attempts
+    assert (message in done.stdout) == bool(code)

@@ -136,7 +136,9 @@ def test_other_system_is_accepted_only_if_nothing_is_missing():
 def test_address_is_the_best_reachable_one(advertise, unreachable, expected):
     interfaces = ["fd00::2/64", "11.0.0.2/24", "10.0.0.2/24", "10.1.0.2/24"]
     found = candidate_addresses("a", interfaces, "11.0.0.2", parse_advertised(advertise, ["a"]), [""])
-    assert choose_addresses({"a": found}, [Probe("b", "a", one, "7946/udp") for one in unreachable]) == {"a": expected}
+    assert choose_addresses({"a": found}, [Probe("b", "a", one, "7946/udp") for one in unreachable], {}) == {
+        "a": expected
+    }
 
 
 def test_added_host_prefers_the_network_of_the_members():

@@ -10,6 +10,7 @@ from orca.model.container_engine import ContainerEngine
 from orca.model.doctor import (
     DiskView,
     Finding,
+    HostReport,
     LinkKind,
     LinkView,
     ModelReport,
@@ -21,6 +22,7 @@ from orca.model.doctor import (
     TunnelReport,
 )
 from orca.model.event import Severity
+from orca.model.firewall import Firewall
 from orca.model.ids import NodeId
 from orca.model.node import RuntimeState
 from orca.model.spec import RuntimeKind
@@ -49,6 +51,7 @@ def report(node: NodeId, **fields: Any) -> NodeReport:
         "store_bytes_max": 100,
         "certificate_starts_at_ms": WallMs(NOW - 10 * DAY_MS),
         "certificate_ends_at_ms": WallMs(NOW + 80 * DAY_MS),
+        "host": HostReport(firewalls=(Firewall(program="iptables"),)),
     }
     return NodeReport(**{**plain, **fields})
 
