@@ -198,7 +198,7 @@ class Agent:
             await cluster.clones.check_registration(cluster.addresses.mesh)
             nursery.start_soon(cluster.clones.watch)
             context.record(EventKind.NODE_STARTED, f"{context.identity.name} started")
-            await web_ports.yield_to_replicas()
+            await web_ports.settle()
             web_ports.on_moved.subscribe(self._publish_ingress)
             self._publish_ingress(web_ports.current)
             await self._workloads.start(nursery)

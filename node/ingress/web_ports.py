@@ -17,6 +17,7 @@ from node.cluster.setup import ClusterServices
 from node.core.callback_hooks import Hook
 from node.core.wakeup import Wakeup
 from node.feature import NodeContext
+from node.ingress.route_builder import is_served
 from node.network.port_restrictions import PortRestrictions
 from node.proxy.ingress_startup import IngressListeners, default_ports, inherits_fallback, open_ingress, open_scheme
 from node.proxy.server import ProxyServer
@@ -99,12 +100,13 @@ class WebPorts:
             else:
                 self._record(port, _LEFT)
 
-    async def yield_to_replicas(self) -> None:
-        """Give up a port that was free only because the replica that publishes it has not started yet.
-
-        Releases up to 0.5.0 kept no record. Call this once the state is loaded, and before any replica starts.
-        """
+    async def settle(self) -> None:
+        """Correct the choice by the cluster's state. Call this once that is loaded, and before any replica starts."""
         state = self._cluster.replica.state
+        if not (state.settings.dashboard_domain or any(map(is_served, state.services.values()))):
+            self.drop_claims()  # an ingress that serves nothing must not take down another program's site
+
+        # Releases up to 0.5.0 kept no record, and a port may be free only because its replica has not started yet.
         for allocation in state.allocation_table.of_node(self._context.identity.node).values():
             spec = state.spec_of(allocation)
             for bound in spec.ports:
@@ -116,6 +118,12 @@ class WebPorts:
     def claim(self, port: int) -> None:
         """Make `port` the ingress's, which takes it as soon as it is free."""
         self._record(port, _OWN)
+
+    def drop_claims(self) -> None:
+        """Stop waiting for the ports that other programs have taken, and leave those to them."""
+        for port in self.schemes:
+            if not self.has(port):
+                self._record(port, _LEFT)
 
     async def take_over(self, published: Mapping[int, int]) -> None:
         """Take the ports of containers that were just stopped. `published` has their own port for each host port."""

@@ -84,9 +84,13 @@ def reboot(cluster):
 
 
 def test_node_leaves_the_ports_to_compose_even_if_it_starts_first(cluster, host):
+    """The node had the ports first, but served nothing on them."""
     start_afresh(cluster)
-    compose_up(cluster)
     cluster.form()
+    host.stop_daemon()
+    compose_up(cluster)
+    host.spawn("up")
+    cluster.wait_for_members()
     host.deploy(BLOG)
     assert ingress_ports(host) == [8080, 8443]
 

@@ -24,6 +24,9 @@ if TYPE_CHECKING:
 class PortHandover(Protocol):
     """Moves the ingress to ports 80 and 443, and away from them."""
 
+    def drop_claims(self) -> None:
+        """Stop waiting for the ports that other programs have taken."""
+
     async def take_over(self, published: Mapping[int, int]) -> None:
         """Take the ports of containers that were just stopped. `published` has their own port for each host port."""
 
@@ -85,6 +88,7 @@ class ComposeAdoption:
             )
             with trio.CancelScope(shield=True):  # a client that disconnects must not leave half a project running
                 await self._record(request.project, *wanted)
+                self._web_ports.drop_claims()  # or the ingress would take a port that the new services need
                 try:
                     await engine.stop(found.containers)
                 except OrcaError:

@@ -4,6 +4,7 @@ import json
 import os
 import queue
 import subprocess
+import sys
 from contextlib import closing
 from pathlib import Path
 
@@ -95,3 +96,14 @@ def test_installation_waits_only_for_a_lock(monkeypatch, tmp_path, message, code
     assert done.returncode == code
     assert (tmp_path / "install").read_text().count("\n") == attempts
     assert (message in done.stdout) == bool(code)
+
+
+def test_tunnel_of_a_context_shows_what_the_server_said(monkeypatch, tmp_path):
+    put_on_path(monkeypatch, tmp_path, ssh="""sleep 0.2; echo 'Please login as the user "opc"'; echo; exit 142""")
+
+    done = subprocess.run(
+        [sys.executable, "-m", "orca", "--node", "ssh://root@a", "status"], capture_output=True, text=True, check=False
+    )
+
+    assert done.returncode
+    assert 'login as the user "opc"' in done.stderr
