@@ -83,6 +83,8 @@ class FailoverGroup(Record, frozen=True, kw_only=True):
     Since schema 6, `stalled_since_ms` is when the project stopped working on an owner that seems healthy. It
     `is_on_trial` after a move for that reason, and a long stall then stays on record until the trial ends. Beside a
     witness, `alone_since_ms` is when the owner began to confirm writes that are still on no other node.
+
+    Since schema 7, the group of a removed project `is_emptying` while all of its volumes are to leave the pool.
     """
 
     id: str
@@ -114,6 +116,7 @@ class FailoverGroup(Record, frozen=True, kw_only=True):
     stalled_since_ms: WallMs | None = None
     is_on_trial: bool = False
     alone_since_ms: WallMs | None = None
+    is_emptying: bool = False
 
     @property
     def volume_ids(self) -> frozenset[str]:

@@ -662,11 +662,22 @@ class ServiceOperations:
         """Remove several services or a project atomically. Warnings name only `visible` projects, if any are given."""
         if bool(request.services) == (request.project is not None):
             raise InvalidRequestError("name either services or a project to remove")
+        if request.plain_volumes:
+            if request.project is None:
+                raise InvalidRequestError("plain_volumes needs a project")
+            if lag := await wait_for_schema(self._replica, RemoveServices.fields_since["plain_volumes"]):
+                raise UpgradePendingError(f"--plain-volumes works once every node is upgraded; {lag}")
         lag = await wait_for_schema(self._replica, RemoveServices.since)
         warnings = tuple(removal_warnings(self._replica.state, request, visible))
         stamp = self._proposer.stamp(by, request.request_id)
         if not lag:
-            command = RemoveServices(**stamp, services=request.services, project=request.project, lock=request.lock)
+            command = RemoveServices(
+                **stamp,
+                services=request.services,
+                project=request.project,
+                lock=request.lock,
+                plain_volumes=request.plain_volumes,
+            )
             return _with_warnings(await self._change(command), warnings)
         if request.project is None:
             raise UpgradePendingError(f"several services can be removed at once when every node is upgraded; {lag}")

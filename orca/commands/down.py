@@ -1,5 +1,6 @@
 """`orca down`: remove the services of a project, perhaps with its volumes, and list what remains."""
 
+import math
 from collections.abc import Awaitable
 from typing import TypeVar
 
@@ -76,14 +77,40 @@ async def remove_project(
     lock: str = "",
     is_detached: bool = False,
     timeout_s: float | None = None,
+    plain_volumes: bool = False,
 ) -> DownOutcome:
-    """Remove all services of `project` or none, and wait until their replicas have stopped."""
-    changes = await remove_atomically(client, RemovalRequest(project=project, lock=lock), report)
+    """Remove all services of `project` or none, and wait until their replicas have stopped.
+
+    With `plain_volumes`, also wait until its volumes have left the pool.
+    """
+    request = RemovalRequest(project=project, lock=lock, plain_volumes=plain_volumes)
+    changes = await remove_atomically(client, request, report)
     outcome = await wait_for_removal(client, changes, report, is_detached=is_detached, timeout_s=timeout_s)
+    if plain_volumes:
+        await _wait_for_plain_volumes(client, project, math.inf if timeout_s is None else timeout_s)
     kept = await _remains(client, project)
     for text in kept.unknown:
         report(SpecWarning(text=text))
     return DownOutcome(changes=changes, wait=outcome.wait, project=project, kept=kept)
+
+
+async def _wait_for_plain_volumes(client: NodeClient, project: ProjectName, timeout_s: float) -> None:
+    """Raises ConflictError if the volumes are not in their usual places in time."""
+    reason = "they are still being copied"
+    with trio.move_on_after(timeout_s):
+        while True:
+            pools = (await client.about_volumes.list()).failover
+            pool = next((view for view in pools if view.project == project), None)
+            if pool is None or not (pool.volumes or pool.change):
+                return
+            if pool.failure or (pool.has_owner_failed and not pool.can_fail_over):
+                reason = pool.failure or f"{pool.owner_name}, which has them, does not work"
+                break
+            await trio.sleep(POLL_S)
+    raise ConflictError(
+        f"the services of {project} were removed, but its volumes have not left the pool: {reason}",
+        hint="no data is lost; repeat the command once that is resolved",
+    )
 
 
 async def remove_project_and_volumes(

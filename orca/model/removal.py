@@ -5,13 +5,15 @@ import msgspec
 from orca.model.ids import ProjectName, RequestId, ServiceId
 
 
-class RemovalRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+class RemovalRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
     """Removes `services`, or every service of `project`: all of them or none. Volumes and secrets are kept.
 
-    A locked project is removed only with the ID of its deploy `lock`.
+    A locked project is removed only with the ID of its deploy `lock`. With `plain_volumes`, the project's failover,
+    history and replication end too, and its data returns to ordinary volumes and directories.
     """
 
     services: tuple[ServiceId, ...] = ()
     project: ProjectName | None = None
     lock: str = ""
     request_id: RequestId | None = None
+    plain_volumes: bool = False

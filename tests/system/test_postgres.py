@@ -7,6 +7,7 @@ import pytest
 from tests.support.apps.neighbour import Neighbour
 from tests.support.hosts.cluster import running_cluster, wait_for
 from tests.support.hosts.engines import current_docker
+from tests.support.hosts.registry import PGDATA
 from tests.support.hosts.replicated_postgres import SERVICE, Ledger
 from tests.support.hosts.volumes import disk_path, owners
 
@@ -180,3 +181,20 @@ def test_ending_replication_keeps_the_copy_of_the_primary(cluster, ledger):
     assert [one.host for one in cluster.ready_replicas(SERVICE)] == [primary]
     assert owners(cluster, VOLUME) == [primary.name]
     ledger.check()
+
+
+def test_plain_volumes_leave_a_database_that_docker_alone_can_run(cluster, ledger):
+    ledger.deploy(**{"x-orca": {"postgres": {"standbys": 2}}})
+    ledger.settle()
+    cluster.orca("switchover", SERVICE)
+    primary = ledger.settle()
+    ledger.check()
+    (server,) = primary.containers(SERVICE)
+    primary.docker("tag", server["Image"], "plain-postgres")
+
+    assert f"kept volume {VOLUME} on {primary.name}\n" in cluster.orca("down", "ledger", "--plain-volumes", "-y").out
+
+    primary.docker("run", "--detach", "--name", "plain", "--volume", f"orca-ledger-data:{PGDATA}", "plain-postgres")
+    psql = ("docker", "exec", "plain", "psql", "-U", "app", "-qAtc")
+    wait_for(lambda: primary.run(*psql, "insert into entries values ('plain')").code == 0, "it accepts writes")
+    assert ledger.acknowledged.keys() <= set(primary.run(*psql, "select name from entries").good().out.split())

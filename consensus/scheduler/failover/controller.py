@@ -171,6 +171,9 @@ def _step(
         until_ms = WallMs(situation.now_ms + deletion.until_ms - deletion.recorded_at_ms)
         return group.revised(deletion=replace(deletion, recorded_at_ms=situation.now_ms, until_ms=until_ms))
 
+    # Otherwise the next plain removal of the project would take its volumes out of the pool too.
+    if group.is_emptying and (project.specs or not group.claimed_ids):
+        return replace(group, is_emptying=False)
     if project.settings is not None and project.settings != group.settings:
         return with_settings(group, project.settings)
     if (judged := OwnerHealth(situation, project, group, evidence.reports).with_stall()) != group:

@@ -112,10 +112,11 @@ class FailoverProject:
     def unwanted(self, group: FailoverGroup) -> list[VolumeRef]:
         """Return the volumes that leave the pool. One that no service mounts stays, unless failover is turned off.
 
-        That is also so once the project is removed, and only paths and volumes that Orca did not create are left.
+        That is also so once the project is removed, and only paths and volumes that Orca did not create are left,
+        or the removal has asked for plain volumes.
         """
         is_off = self.settings is None and (
-            bool(self.specs) or all(one.path or one.engine_name for one in group.volumes)
+            bool(self.specs) or group.is_emptying or all(one.path or one.engine_name for one in group.volumes)
         )
         leaving = [
             volume

@@ -150,14 +150,17 @@ class RemoveService(Change, frozen=True, kw_only=True, tag="remove_service"):
 class RemoveServices(Change, frozen=True, kw_only=True, tag="remove_services"):
     """Remove `services`, and every service and run of `project`, atomically.
 
-    Like a deploy that prunes, the removal of a project needs the ID of its deploy `lock`.
+    Like a deploy that prunes, the removal of a project needs the ID of its deploy `lock`. With `plain_volumes`, its
+    volumes then leave the pool, and its replicated databases keep only their primaries' data.
     """
 
     since: ClassVar[int] = 3
+    fields_since: ClassVar[dict[str, int]] = {"plain_volumes": 7}
 
     services: tuple[ServiceId, ...] = ()
     project: ProjectName | None = None
     lock: str = ""
+    plain_volumes: bool = False
 
 
 class RolloutUpdate(CommandPart, frozen=True, kw_only=True):

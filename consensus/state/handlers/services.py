@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING, Final, assert_never
 
 import msgspec
 
+from consensus.postgres.group import GroupPhase
 from consensus.state.approvals import is_unlimited, record_approvals
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import (
@@ -34,6 +35,7 @@ from consensus.state.handlers.deploy_jobs import (
 from consensus.state.handlers.deploy_locks import check_unlocked
 from consensus.state.handlers.deploy_order import order_conflict, set_marks, subjects_of
 from consensus.state.handlers.following import follow_deployed
+from consensus.state.handlers.postgres import dissolve_group
 from consensus.state.handlers.preview_guard import checked_previews, put_previews
 from consensus.state.handlers.quotas import check_quotas
 from consensus.state.handlers.releases import begin_releases
@@ -69,6 +71,7 @@ from consensus.state.records import (
     ServiceRecord,
 )
 from consensus.state.releases import next_release
+from consensus.state.replicated_data.postgres import lost_members
 from consensus.state.schema_gates import SchemaGate
 from consensus.state.secret_pins import (
     Carried,
@@ -466,17 +469,39 @@ def _remove_together(state: ClusterState, at: StateRevision, command: RemoveServ
         raise CommandRejected("not_found", f"there is no service {missing[0]}; nothing was removed")
     whole = sorted(one.id for one in state.services.values() if one.spec.project in projects)
     records = [state.services[one] for one in dict.fromkeys((*command.services, *whole))]
+    if command.plain_volumes and command.project is not None:
+        _make_volumes_plain(state, command.project, command.at_ms)
     set_marks(state, at, subjects_of((one.spec for one in records), projects), "removal", command)
     # Runs go last: removing a pre-deploy job first would fail its service's rollout, and might roll it back.
     for record in sorted(records, key=lambda one: is_run(one.spec)):
         if record.id in state.services:  # a deploy job goes with its service
             remove_service(state, record.id, command.at_ms)
-    if records:
+    if records or command.plain_volumes:
         touch_plans(state, at)
     changes = (
         ServiceChange(service=one.id, action=ChangeAction.REMOVE, revision=one.current.revision) for one in records
     )
     return HandlerResult(changes=tuple(changes))
+
+
+def _make_volumes_plain(state: ClusterState, project: ProjectName, at_ms: WallMs) -> None:
+    """End the replication of a project's databases, and ask for its volumes to leave the pool."""
+    databases = {service: group for service, group in state.postgres.items() if service.startswith(f"{project}/")}
+    for service, database in databases.items():
+        # Otherwise this would set aside the standbys' copies just when one of them has to take over.
+        is_serving = database.phase is GroupPhase.SERVING and database.since_ms is None
+        is_lost = database.primary in lost_members(state, database)
+        if database.primary_copy and (is_lost or not is_serving):
+            raise CommandRejected(
+                "conflict",
+                f"{display_name(service)} has no working primary; nothing was removed. Try again once it is deployed "
+                "and healthy",
+            )
+    for service, database in databases.items():
+        dissolve_group(state, service, database.primary, at_ms)
+
+    if (group := state.failover.get(project)) is not None:
+        state.failover[project] = msgspec.structs.replace(group, is_emptying=True, failure="", retry_at_ms=None)
 
 
 if not TYPE_CHECKING:

@@ -49,6 +49,7 @@ async def rm_command(
     _YES,
     option("--volumes", "-v", "with_volumes", is_flag=True, help="Also delete the project's volumes and their data."),
     option("--erase-history", "erases_history", is_flag=True, help="With --volumes: also erase the snapshots now."),
+    option("--plain-volumes", is_flag=True, help="Also make the volumes usable without Orca."),
     option("--lock-id", "lock", default="", metavar="ID", help="ID of the project's deploy lock, if it is locked."),
     *wait_options(),
     more=(
@@ -56,6 +57,8 @@ async def rm_command(
         "--volumes deletes the volumes that Orca created for the project, with their standbys. It keeps host paths, "
         "secrets, backups, and Docker volumes that are external, adopted or have an exact name. If a volume cannot be "
         "deleted, the command says why and exits with 1.\n\n"
+        "--plain-volumes ends failover and the replication of Postgres. It waits until the current data is in "
+        "ordinary Docker volumes and host directories on the node that owns it.\n\n"
         "The history of a project that keeps one stays until it expires, so that `orca restore` can bring the project "
         "back. That of a preview goes at once."
     ),
@@ -68,6 +71,7 @@ async def down_command(  # noqa: PLR0913 - one for each option
     is_sure: bool,
     with_volumes: bool,
     erases_history: bool = False,
+    plain_volumes: bool = False,
     lock: str,
     is_detached: bool,
     timeout_s: float | None,
@@ -79,6 +83,8 @@ async def down_command(  # noqa: PLR0913 - one for each option
 
     if erases_history and not with_volumes:
         raise InvalidRequestError("--erase-history needs --volumes")
+    if plain_volumes and (with_volumes or is_detached):
+        raise InvalidRequestError("--plain-volumes keeps the volumes and waits for them; remove --volumes and --detach")
     if with_volumes and is_detached:
         raise InvalidRequestError("--volumes must wait until the replicas have stopped; remove --detach")
     async with session.client() as client:
@@ -98,7 +104,15 @@ async def down_command(  # noqa: PLR0913 - one for each option
             )
         else:
             outcomes.append(
-                await remove_project(client, project, report, lock=lock, is_detached=is_detached, timeout_s=timeout_s)
+                await remove_project(
+                    client,
+                    project,
+                    report,
+                    lock=lock,
+                    is_detached=is_detached,
+                    timeout_s=timeout_s,
+                    plain_volumes=plain_volumes,
+                )
             )
         return outcomes[0]
 
@@ -139,7 +153,7 @@ def _show_remains(outcome: "DownOutcome", console: "Console", *, is_after_deleti
             continue  # only its deletion is pending, which the error reports
         nodes = ", ".join(one.node_name + (" (lost)" if one.lost_at_ms else "") for one in volume.locations)
         what = f"host path {volume.path}" if volume.path else f"volume {volume.id}"
-        if is_after_deletion and volume.docker_name:
+        if volume.docker_name:
             what += f" (Docker volume {volume.docker_name})"
         standby = f", with a standby on {volume.standby.target}" if volume.standby else ""
         console.line(clean(f"kept {what}{f' on {nodes}' if nodes else ''}{standby}"))
@@ -163,6 +177,7 @@ def _show_remains(outcome: "DownOutcome", console: "Console", *, is_after_deleti
 
 def _show_history(outcome: "DownOutcome", console: "Console") -> None:
     from orca.backup_times import format_time
+    from orca.commands.project_volumes import is_deletable
     from orca.exact_time import exact_time
 
     kept, project = outcome.kept, outcome.project
@@ -172,7 +187,8 @@ def _show_history(outcome: "DownOutcome", console: "Console") -> None:
         f"kept the history of {project} until {format_time(kept.history_until_ms)}, unless its space is needed"
     )
     console.line(f"  to bring the project back: orca restore {project} --at {exact_time(kept.deleted_at_ms)}")
-    console.line(f"  to erase the history now: orca down {project} --volumes --erase-history")
+    if not any(is_deletable(volume, project) for volume in kept.volumes):  # the command would delete those too
+        console.line(f"  to erase the history now: orca down {project} --volumes --erase-history")
 
 
 async def _confirm(

@@ -256,6 +256,7 @@ OF_SERVICES: list[Drawn] = [
         RemoveServices,
         services=st.lists(SERVICES, max_size=2).map(tuple),
         project=st.none() | SERVICES.map(lambda one: one.partition("/")[0]),
+        plain_volumes=st.booleans(),
         **STAMP,
     ),
     st.builds(
