@@ -10,6 +10,7 @@ from collections.abc import Iterable
 from contextlib import AsyncExitStack
 from urllib.parse import urlsplit
 
+import msgspec
 import trio
 
 from node.agent.handover.driver import Handover
@@ -17,6 +18,7 @@ from node.agent.host_address import HostAddress
 from node.agent.node_info import announce, api_url, own_facts
 from node.agent.oom_protection import protect_daemon
 from node.agent.shutdown import drain_node, hand_over_if_host_stops, stop_when_left
+from node.agent.uninstall import uninstall_report
 from node.alerts.event_retention import RetainedEvents
 from node.alerts.local_model.driver import LocalModel
 from node.alerts.setup import alerts_feature
@@ -31,6 +33,7 @@ from node.api.routing import routes_of
 from node.api.server import Api, ApiAddresses, ApiListen
 from node.app_data.backup_setup import Backups
 from node.app_data.restore_setup import Restores
+from node.app_data.volumes.transfer.local_volumes import on_disk
 from node.cluster.pki.setup import StartupTrust
 from node.cluster.session_lookup import session_lookup_feature
 from node.cluster.setup import ClusterServices
@@ -47,6 +50,7 @@ from node.monitoring.setup import Monitored, Monitoring
 from node.network.setup import Network
 from node.proxy.ingress_startup import IngressListeners, make_proxy
 from node.proxy.server import ProxyServer
+from node.runtime.volume_directory import write_durably
 from node.services.setup import Services
 from node.services.updates.announcements import announcements
 from node.store.blobs import BlobStore
@@ -66,6 +70,7 @@ from orca.config import NodeConfig
 from orca.model.core_api_view import NodeView
 from orca.model.event import EventKind
 from orca.model.node import HeldPort
+from orca.uninstall_files import REPORT, REQUEST
 
 
 class Agent:
@@ -102,6 +107,7 @@ class Agent:
             egress=egress,
         )
         self._decommission = Decommission(context, cluster, runtimes)
+        self._docker = runtimes.docker
         gate = self._build_authenticator(started)
         model = LocalModel(config.ai, clock, context.rng(), cache_dir=context.data_path / "model-cache")
         monitored = self._build_monitored(runtimes, local, backups, gate, model)
@@ -178,6 +184,8 @@ class Agent:
         Given a `proxy_nursery`, the proxy keeps serving its open connections there afterwards.
         """
         context, cluster, features = self._context, self._cluster, self._features
+        for name in (REQUEST, REPORT):
+            await trio.Path(context.data_path, name).unlink(missing_ok=True)
         web_ports = self._ingress.web_ports
         await web_ports.open()
         self._egress.listening(ingress=web_ports.current.views)
@@ -225,9 +233,20 @@ class Agent:
             if cluster.has_left:
                 await self._decommission.stop_replicas()
             nursery.cancel_scope.cancel()
-        if cluster.has_left:
+        if cluster.has_left or await trio.Path(context.data_path, REQUEST).exists():
+            await self._clean_up_host()
+
+    async def _clean_up_host(self) -> None:
+        """Remove the rules, processes and mounts that nothing needs any more, and report what is left."""
+        context, cluster = self._context, self._cluster
+        has_containers = self._docker is not None and self._docker.neighbours.any_left()
+        report = uninstall_report(cluster.replica.state, context.identity.node, has_containers=has_containers)
+        if cluster.has_left or not has_containers:
             self._ingress.gate.uninstall()
             await self._network.uninstall()
+        if not report.pooled:
+            await self._workloads.failover.location.unmount()
+        await on_disk(write_durably, context.data_path / REPORT, msgspec.json.encode(report))
 
     def _reload(self) -> None:
         if not self._stop.is_set():

@@ -53,9 +53,12 @@ class Failover:
             # A link can pass the leader's heartbeats, and still drop the entry with the takeover.
             quorum_silence_s=lambda: max(cluster.feed.age_s(), cluster.links.cut_off_s()),
         )
+        self.location = PoolLocation(
+            node.data_path / "pool", settings.pool, settings.file_bytes_max, settings.free_bytes_min
+        )
         self.driver = PoolDriver(
             shared,
-            PoolLocation(node.data_path / "pool", settings.pool, settings.file_bytes_max, settings.free_bytes_min),
+            self.location,
             gate,
             gate_changed=gate_changed,
             report=lambda pool: cluster.local_node.update(pool=pool),

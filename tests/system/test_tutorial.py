@@ -227,7 +227,7 @@ def failure(laptop, *words):
 
 def remove_node(host):
     """Leave only the installed releases, which saves the time to install them again."""
-    script = "orca system uninstall; umount /var/lib/orca/pool/mnt || true; "
+    script = "orca system uninstall --force; umount /var/lib/orca/pool/mnt || true; "
     script += "rm -rf /var/lib/orca /etc/orca; ip link delete orca0 || true"
     host.run("sh", "-ec", f"systemctl stop orca; systemctl kill orca || true; {script}").good()
 

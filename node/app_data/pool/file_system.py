@@ -12,7 +12,7 @@ import trio
 
 from node.app_data.pool import btrfs
 from node.app_data.pool.lock_file import lock_pool
-from node.app_data.pool.mount_table import mount_of, read_mounts
+from node.app_data.pool.mount_table import bind_mounts_from, mount_of, read_mounts, unbind
 from node.app_data.pool.prerequisites import checksums_are_safe, missing_prerequisite
 from node.app_data.pool.quotas import SimpleQuotas
 from node.app_data.pool.reserve import Reserve
@@ -98,6 +98,17 @@ class PoolLocation:
         pool = await on_disk(Pool, root, file if has_file else None, self.file_bytes_max, self._free_bytes_min)
         await pool.prepare()
         return pool
+
+    async def unmount(self) -> None:
+        """Unmount the pool, and whatever is still mounted from it. Raises ConflictError."""
+        if not await on_disk(self.exists):
+            return
+        _, directory = await self._find_place()
+        root = directory / "mnt"
+        for _, point in reversed(await on_disk(bind_mounts_from, root)):
+            await on_disk(unbind, point)
+        if await on_disk(root.is_mount):
+            await on_disk(unbind, root)
 
     async def _find_place(self) -> tuple[Path | None, Path]:
         """Return the pool's block device, if it has one, and the directory for its mount point and its file."""

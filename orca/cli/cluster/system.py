@@ -59,11 +59,21 @@ def _show_units(session: Session, **selection: Any) -> int:
     return _status(session.console, *_find_units(session.console, **selection))
 
 
-@system_command.subcommand("uninstall", *_UNIT, _DATA_DIR, examples=["orca system uninstall"])
-def _uninstall_unit(session: Session, **selection: Any) -> int:
-    """Stop the node and remove its unit. All data is kept."""
+@system_command.subcommand(
+    "uninstall",
+    *_UNIT,
+    _DATA_DIR,
+    option("--force", "is_forced", is_flag=True, help="Uninstall even if volumes will be empty after a reboot."),
+    examples=["orca system uninstall"],
+)
+def _uninstall_unit(session: Session, is_forced: bool, **selection: Any) -> int:
+    """Stop the node and remove its unit. All data is kept.
+
+    Exits with 4 while the node owns volumes with history or failover, or runs the primary of a replicated Postgres.
+    Containers keep running. If there are none, the node also removes its network rules and mounts.
+    """
     systemd, units = _find_units(session.console, **selection)
-    return _uninstall(session.console, systemd, _only(units))
+    return _uninstall(session.console, systemd, _only(units), is_forced=is_forced)
 
 
 def _data_dir(console: "Console", unit_name: str | None, given: str | None) -> str | None:
@@ -143,16 +153,21 @@ def _status(console: "Console", systemd: "Systemd", units: "list[InstalledUnit]"
     return 0 if all(status.node is not None for status in statuses) else NotAvailableError.exit_code
 
 
-def _uninstall(console: "Console", systemd: "Systemd", unit: "InstalledUnit") -> int:
-    from orca.cli.systemd.installation import uninstall_unit
+def _uninstall(console: "Console", systemd: "Systemd", unit: "InstalledUnit", *, is_forced: bool) -> int:
+    from orca.cli.systemd.uninstall import check_data_is_in_place, describe_remains, uninstall_node
 
+    if not is_forced:
+        check_data_is_in_place(systemd, unit)
     path = systemd.path(unit.name)
-    sockets = uninstall_unit(systemd, unit.name)
+    sockets, report = uninstall_node(systemd, unit)
     if console.as_json:
-        console.data({"removed": path.name, "path": str(path), "data_dir": str(unit.data_dir), "sockets": sockets})
+        removed = {"removed": path.name, "path": str(path), "data_dir": str(unit.data_dir), "sockets": sockets}
+        console.data({**removed, "remains": report})
         return 0
     console.line(f"stopped and removed {path.name}; its data is kept in {unit.data_dir}")
-    console.note("the node is still a member of its cluster, and any containers keep running")
+    console.note("unless it has left, the node is still a member of its cluster")
+    for note in describe_remains(report):
+        console.note(note)
     for socket in sockets:
         console.note(f"stopped {socket} too; remove it if you no longer need it")
     return 0
