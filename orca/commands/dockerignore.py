@@ -65,11 +65,11 @@ class IgnoreRules:
 
     def excludes(self, path: str) -> bool:
         """Return whether the relative, `/`-separated `path` is excluded."""
-        directory = posixpath.dirname(path)
+        directory = path.rpartition("/")[0]
         unknown = []
         while directory not in self._applied_to_directory:
             unknown.append(directory)
-            directory = posixpath.dirname(directory)
+            directory = directory.rpartition("/")[0]
         for directory in reversed(unknown):
             self._applied_to_directory[directory] = self._applied_to(directory)
         return self._ends_excluded(self._applied_to(path))
@@ -82,7 +82,7 @@ class IgnoreRules:
         matching: list[int] = []
         while path and self._exceptions:
             matching += self._matching(path)
-            path = posixpath.dirname(path)
+            path = path.rpartition("/")[0]
         return self._ends_excluded(sorted(matching))
 
     def _matching(self, path: str) -> list[int]:
@@ -91,7 +91,7 @@ class IgnoreRules:
 
     def _applied_to(self, path: str) -> list[int]:
         """List the indexes of the patterns that apply to `path`, in order."""
-        inherited = set(self._applied_to_directory[posixpath.dirname(path)])
+        inherited = set(self._applied_to_directory[path.rpartition("/")[0]])
         applied: list[int] = []
         for index in sorted(inherited.union(self._matching(path))):
             is_exception = index in self._exceptions
