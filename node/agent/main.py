@@ -113,8 +113,11 @@ async def _run_until_signalled(serve: _ServeNode, announce: Callable[[NodeView],
             started = trio.Event()
             nursery.start_soon(_serve, partial(serve, told=told), nursery.cancel_scope, announce, started)
             nursery.start_soon(_close_unclaimed_listeners, started)
+            # `orca leave` sets `told` too. The first signal after it must not cut the host's cleanup short.
+            received = 0
             async for number in signals:
-                is_second, heir = told.is_set(), number == signal.SIGUSR2
+                received += 1
+                heir = number == signal.SIGUSR2
                 socket_handoff().has_successor = heir
                 told.set()
                 (notifier().reloading if heir else notifier().stopping)(drain_s)
@@ -122,7 +125,7 @@ async def _run_until_signalled(serve: _ServeNode, announce: Callable[[NodeView],
                     "reloading" if heir else "shutting down; containers keep running",
                     signal=signal.Signals(number).name,
                 )
-                if is_second or not started.is_set():
+                if received > 1 or not started.is_set():
                     break
             nursery.cancel_scope.cancel()
 
