@@ -153,7 +153,7 @@ def _show_remains(outcome: "DownOutcome", console: "Console", *, is_after_deleti
             continue  # only its deletion is pending, which the error reports
         nodes = ", ".join(one.node_name + (" (lost)" if one.lost_at_ms else "") for one in volume.locations)
         what = f"host path {volume.path}" if volume.path else f"volume {volume.id}"
-        if volume.docker_name:
+        if is_after_deletion and volume.docker_name:
             what += f" (Docker volume {volume.docker_name})"
         standby = f", with a standby on {volume.standby.target}" if volume.standby else ""
         console.line(clean(f"kept {what}{f' on {nodes}' if nodes else ''}{standby}"))
