@@ -28,6 +28,7 @@ from orca.model.sources.directories import (
     Seed,
 )
 from orca.model.spec import MountSpec
+from orca.model.storage import COPIES
 from orca.model.units import format_bytes
 from orca.specs.relative_binds import RelativeBind
 
@@ -212,6 +213,8 @@ def _survey(local: Path) -> _Files:
     count = size = archive_size = 0
     has_files = False
     for parts, status, file, link in safe_paths.walk(local):
+        if _is_copy(parts):
+            continue
         length = 0 if file is None else status.st_size
         archive_size += _ENTRY_BYTES + length
         if archive_size > SEED_BYTES_MAX:
@@ -235,5 +238,11 @@ def _pack(local: Path) -> bytes:
     buffer = io.BytesIO()
     with tarfile.open(fileobj=buffer, mode="w") as tar:
         for member, file in safe_paths.tar_members(local, "files"):
-            tar.addfile(member, file)
+            if not _is_copy(member.name.split("/")):
+                tar.addfile(member, file)
     return buffer.getvalue()
+
+
+def _is_copy(parts: Sequence[str]) -> bool:
+    """Return whether a path belongs to the data that Orca has set aside in a checkout."""
+    return any(part.endswith(COPIES) for part in parts)

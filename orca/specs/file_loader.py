@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
@@ -147,6 +147,13 @@ def _is_compose(file: Path) -> bool:
     return file.suffix.lower() in {".yaml", ".yml"} and file.is_file()
 
 
+class _EnvFile(NamedTuple):
+    """A file with variables, and the `key` under which its project stores it."""
+
+    path: Path
+    key: str
+
+
 @dataclass
 class _Loader:
     """Finds and parses the files at `root`."""
@@ -256,41 +263,46 @@ class _Loader:
         """Return the `known` variables on top of those in the directory's `.env`, or in the files that replace it."""
         named = self._named_env_files()
         is_disabled = self.environment.get("COMPOSE_DISABLE_ENV_FILE", "").lower() in {"1", "t", "true"}
-        files = named or ([] if self.options.has_env_files or is_disabled else [directory / DEFAULT_FILE])
+        files = named
+        if not (named or self.options.has_env_files or is_disabled):
+            files = [self._env_file(directory / DEFAULT_FILE)]
         lines = [self._env_lines(file, is_required=bool(named)) for file in files]
         if known is self.environment:  # a directory of COMPOSE_FILE comes second, and only adds to the first
-            known = self.sources.choose([self._key_of_env_file(file) for file in files] or [DEFAULT_FILE], known)
+            known = self.sources.choose([file.key for file in files] or [DEFAULT_FILE], known)
 
         found: dict[str, str] = {}
         for file, assignments in zip(files, lines, strict=True):
-            with _env_errors(file, self.budget):
+            with _env_errors(file.path, self.budget):
                 values = evaluate(assignments, WatchedVariables(known, self.sources.asked), found, self.budget)
             found |= {name: value for name, value in values.items() if value is not None}
         return {**found, **known}
 
-    def _named_env_files(self) -> list[Path]:
+    def _named_env_files(self) -> list[_EnvFile]:
         """Return the files that replace `.env`. Those of an earlier deploy do, unless the checkout owns a `.env`."""
         if self.options.has_env_files:
-            return list(self.options.env_files)
+            return [self._env_file(path) for path in self.options.env_files]
         if listed := self.environment.get("COMPOSE_ENV_FILES"):
-            return list(map(Path, listed.split(",")))
+            return [self._env_file(Path(name)) for name in listed.split(",")]
         earlier = self.sources.stored.variable_files
         if earlier == (DEFAULT_FILE,):
             return []
-        self._env_lines(self._base / DEFAULT_FILE, is_required=False)
+        self._env_lines(self._env_file(self._base / DEFAULT_FILE), is_required=False)
         if DEFAULT_FILE in self.sources.owned:
             return []
         self.sources.has_earlier_choice = True
-        return [self._base / key for key in earlier]
+        return [_EnvFile(self._base / key, key) for key in earlier]
 
-    def _env_lines(self, file: Path, *, is_required: bool) -> list[Assignment]:
+    def _env_file(self, path: Path) -> _EnvFile:
+        return _EnvFile(path, self._key(path.parent.resolve(), path.name))
+
+    def _env_lines(self, file: _EnvFile, *, is_required: bool) -> list[Assignment]:
         """Return the lines that apply for a file with variables, which the project may have stored."""
-        key = self._key_of_env_file(file)
+        path, key = file
         is_required = is_required and key not in self.sources.stored.files
         text = None
-        with _env_errors(file, self.budget):
-            if self._may_read(file, key) and (is_required or file.is_file() or file.is_fifo()):
-                text = read_env_text(file, self._piped(file))
+        with _env_errors(path, self.budget):
+            if self._may_read(path, key) and (is_required or path.is_file() or path.is_fifo()):
+                text = read_env_text(path, self._piped(path))
             return self.sources.read(key, text, self.budget)
 
     def _piped(self, file: Path) -> bytes | None:
@@ -301,12 +313,9 @@ class _Loader:
             self.options.piped[pipe] = read_pipe(pipe, SPEC_BYTES_MAX)
         return self.options.piped[pipe]
 
-    def _key_of_env_file(self, file: Path) -> str:
-        return self._key(file.parent.resolve(), file.name)
-
     def _key(self, directory: Path, path: str) -> str:
         """Return the name under which the project stores an env file. It is the same in every checkout."""
-        return path if path.startswith("/") else posixpath.relpath(directory / path, self._base)
+        return posixpath.normpath(posixpath.join(posixpath.relpath(directory, self._base), path))
 
     def _read_file(self, directory: Path, path: str) -> bytes:
         """Read a file that a service refers to."""

@@ -30,9 +30,9 @@ PROJECT = "/srv/shop"
 ROWS = r"""#!/bin/sh
 if [ "$REQUEST_METHOD" = POST ]; then
     echo "$QUERY_STRING" >>/volume/rows && echo "$QUERY_STRING" >>/bind/rows || exit
-    printf 'Content-Type: text/plain\r\n\r\nstored'
+    printf 'Content-Type: text/plain\n\nstored'
 else
-    printf 'Content-Type: text/plain\r\n\r\n' && cat "/$QUERY_STRING/rows"
+    printf 'Content-Type: text/plain\n\n' && cat "/$QUERY_STRING/rows"
 fi
 """
 WEB = {

@@ -1,7 +1,7 @@
 """Strict HTTP/1.1 head parser that runs before h11. No I/O.
 
 Rejects any head that two parsers could read differently (RFC 9112 §2.2, §3, §5, §6.3, §11.2). `header_forwarding_rules`
-decides what is forwarded.
+decides what is forwarded. Only a response may have bare line feeds or folded lines, which `tidy_response_head` removes.
 """
 
 import enum
@@ -18,6 +18,9 @@ Field: TypeAlias = tuple[bytes, bytes]
 
 _FORBIDDEN: Final = re.compile(rb"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f]|(?<!\r)\n|\r(?=[^\n])")
 """Control bytes, bare LF and bare CR (a CR at the very end may still be followed by LF)."""
+_FORBIDDEN_IN_RESPONSE: Final = re.compile(rb"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f]|\r(?=[^\n])")
+RESPONSE_HEAD_END: Final = re.compile(rb"\n\r?\n")
+_UNTIDY: Final = re.compile(rb"(?<!\r)\n|\n[ \t]")
 _REQUEST_LINE: Final = re.compile(rb"([A-Z][A-Z_-]{0,31}) ([\x21-\x7e]+) HTTP/([0-9])\.([0-9])")
 _STATUS_LINE: Final = re.compile(rb"HTTP/([0-9])\.([0-9]) ([0-9]{3})(?: ([\t\x20-\x7e\x80-\xff]*))?")
 _TOKEN: Final = re.compile(rb"[!#$%&'*+.^_`|~0-9A-Za-z-]+")
@@ -133,6 +136,45 @@ class HeadScanner:
             is_line_long = b"\r\n" not in buffer[: self._bytes_max]
             raise BadHeadError("The request line or headers are too long.", 414 if is_line_long else 431)
         return end if end > 3 else 0
+
+
+class ResponseScanner(HeadScanner):
+    """Also accepts a bare LF as the end of a line, as browsers do (RFC 9112 §2.2). CGI scripts often send those."""
+
+    __slots__ = ()
+
+    def find_end(self, buffer: bytearray) -> int:
+        """Like `HeadScanner.find_end`."""
+        start = max(0, self._seen - 2)
+        found = RESPONSE_HEAD_END.search(buffer, start)
+        stop = len(buffer) if found is None else found.end()
+        if _FORBIDDEN_IN_RESPONSE.search(buffer, start, stop):
+            raise BadHeadError("The headers contain a control byte or a bare CR.")
+        self._seen = len(buffer)
+        if stop > self._bytes_max:
+            raise BadHeadError("The status line or headers are too long.", 431)
+        return 0 if found is None else stop
+
+
+def tidy_response_head(raw: bytes) -> bytes:
+    """Return the head that a `ResponseScanner` found, with CRLF and without folded lines. Raises BadHeadError."""
+    if not _UNTIDY.search(raw):
+        return raw
+    status_line, *rest = raw.splitlines()[:-1]
+    lines: list[bytes] = []
+    for line in rest:
+        if not line.startswith((b" ", b"\t")):
+            lines.append(line)
+        elif lines and normalize_header_name(lines[-1].partition(b":")[0]) not in FRAMING_FIELDS:
+            lines[-1] += b" " + line.strip(b" \t")
+        else:
+            raise BadHeadError("The status line or a framing header is folded.")
+
+    # A line feed may have come from a visitor's input. What follows it must never pass for the next response.
+    is_final = not status_line.partition(b" ")[2].startswith(b"1")
+    if is_final:
+        lines.append(b"Connection: close")
+    return b"\r\n".join((status_line, *lines, b"", b""))
 
 
 def parse_request_head(raw: bytes, lines_max: int = 100, target_bytes_max: int = 8192) -> RequestHead:

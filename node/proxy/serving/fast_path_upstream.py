@@ -14,7 +14,7 @@ from node.proxy.errors import BadBodyError
 from node.proxy.hold_policy import ALWAYS_HELD_STATUSES
 from node.proxy.http1.body_framing import LAST_CHUNK, ChunkedReader, encode_chunk
 from node.proxy.http1.compression import GzipChunks, accepts_gzip, compressed_fields, is_compressible
-from node.proxy.http1.header_parser import Framing
+from node.proxy.http1.header_parser import RESPONSE_HEAD_END, Framing
 from node.proxy.limits import ProxyLimits
 from node.proxy.routing.route_policy import RoutePolicy, fields_of
 from node.proxy.routing.route_table import Route, Target
@@ -249,6 +249,8 @@ class FastExchange:
                 self._hand_over()
             else:
                 self._begin_response(head, answer[size:])
+        elif RESPONSE_HEAD_END.search(answer):  # it has bare line feeds
+            self._hand_over()
 
     def _begin_response(self, head: PlainResponse, body: bytes) -> None:
         care = self._route.care

@@ -22,7 +22,15 @@ from node.proxy.http1.header_forwarding_rules import (
     response_fields,
     without,
 )
-from node.proxy.http1.header_parser import Field, Framing, HeadScanner, RequestHead, ResponseHead, parse_response_head
+from node.proxy.http1.header_parser import (
+    Field,
+    Framing,
+    RequestHead,
+    ResponseHead,
+    ResponseScanner,
+    parse_response_head,
+    tidy_response_head,
+)
 from node.proxy.output_gate import UploadPacer, read_ahead, unconfirmed
 from node.proxy.published_web_ports import ForGate, as_sent
 from node.proxy.routing.request_queue import QueueDeadline
@@ -486,7 +494,7 @@ class Exchange:
         """Read the final head or a 101, relaying interim ones. With `stop_at_continue`, return None on a 100."""
         for _ in range(self._limits.interim_max):
             try:
-                raw = await wire.read_head(HeadScanner(self._limits.head_bytes_max))
+                raw = tidy_response_head(await wire.read_head(ResponseScanner(self._limits.head_bytes_max)))
                 answer = parse_response_head(raw, self._head.method)
                 pilot.receive_data(raw)
                 pilot.next_event()

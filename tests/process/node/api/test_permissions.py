@@ -72,7 +72,8 @@ def test_only_harmless_routes_are_public_and_every_write_has_an_audit_name() -> 
         "DELETE /v1/sso/session",
     }
     for key, rule in RULES.items():
-        is_change = key.split()[0] not in {"GET", "HEAD"} and key != "POST /v1/plan"
+        is_question = key in {"POST /v1/plan", "POST /v1/projects/{project}/directories"}
+        is_change = key.split()[0] not in {"GET", "HEAD"} and not is_question
         # Git asks `info/refs` whether it may push, and goes no further when it may not.
         tells_of_itself = (
             key.endswith(("/exec", "/attach", "/files", "/info/refs", "/ports/{port}")) or key == "GET /v1/gossip/key"

@@ -268,7 +268,7 @@ async def test_chunks_are_decoded_strictly_and_arrive_whole() -> None:
     [
         (b"HTTP/1.1 103 Early Hints\r\nLink: </a>\r\n\r\n" + OK, b"HTTP/1.1 103 "),
         (b"HTTP/1.1 200 OK\r\nContent-", b"HTTP/1.1 502 "),
-        (b"HTTP/1.1 200 OK\r\nX: a\r\n b\r\n\r\n", b"HTTP/1.1 502 "),
+        (b"HTTP/1.1 200 OK\r\nContent-Length:\r\n 0\r\n\r\n", b"HTTP/1.1 502 "),
         (b"HTTP/1.1 200 OK\r\n\r\nuntil the end", b"HTTP/1.1 200 OK\r\n"),
         (b"HTTP/1.0 200 OK\r\nContent-Length: 2\r\n\r\nok", b"HTTP/1.1 200 OK\r\n"),
     ],
@@ -286,6 +286,36 @@ async def test_unusual_response_falls_back_to_the_slow_path(answer: bytes, expec
         assert (await client.until(b"\r\n")).startswith(expected[:-2])
         assert upstream.received.count(b"GET / HTTP/1.1") == 2, "a request that was answered is not sent again"
         assert world.proxy.stats().requests == 2
+
+
+@pytest.mark.parametrize(
+    "head",
+    [
+        b"HTTP/1.1 200 OK\nX: a b\nContent-Length: 6\n\n",
+        b"HTTP/1.1 200 OK\r\nContent-Length: 6\r\nX: a b\n\r\n",
+        b"HTTP/1.1 200 OK\r\nX: a\r\n\tb\r\nContent-Length: 6\r\n\r\n",
+    ],
+)
+@pytest.mark.parametrize("body", [b"a body", b"a\r\n\r\nb"])
+async def test_sloppy_response_head_is_tidied_and_its_connection_is_not_reused(head: bytes, body: bytes) -> None:
+    closed = trio.Event()
+
+    async def sloppy(peer: Peer) -> None:
+        await peer.head()
+        await peer.send(head + body)
+        assert not await peer.head(), "the connection was reused"
+        closed.set()
+
+    async with proxy_world() as world:
+        await world.serve_by(after_warming_up(sloppy))
+        client = await warm(world)
+        await client.send(GET)
+        response = await client.answer()
+        assert response.startswith(b"HTTP/1.1 200 OK\r\n")
+        assert b"\r\nX: a b\r\n" in response
+        assert response.endswith(b"\r\n\r\n" + body)
+        assert b"Connection: close" not in response
+        await closed.wait()
 
 
 async def test_post_is_not_retried_when_its_pooled_connection_dies() -> None:

@@ -105,6 +105,15 @@ def test_files_of_an_include_and_outside_the_repository_are_stored(tmp_path):
         load(commit, is_foreign=True)
 
 
+def test_env_file_beside_the_checkout_is_found_from_a_tree_at_another_depth(tmp_path):
+    (tmp_path / "home/keys").mkdir(parents=True)
+    (tmp_path / "home/keys/prod.env").write_text("TAG=2\n")
+    compose = {"compose.yaml": "name: shop\nservices: {web: {image: 'web:$TAG'}}"}
+    options = {"has_env_files": True, "env_files": (tmp_path / "home/keys/prod.env",)}
+    first, stored = load(write(tmp_path / "home/shop", compose), **options)
+    assert load(write(tmp_path / "home/keys/tree", compose), stored, is_foreign=True)[0].specs == first.specs
+
+
 def test_changed_variable_reaches_the_lines_that_refer_to_it(tmp_path):
     compose = "name: shop\nservices: {web: {image: a, env_file: .env}}"
     _, stored = load(write(tmp_path / "ann", {"compose.yaml": compose, ".env": "WORD=old\nURL=db://$WORD"}))
