@@ -160,6 +160,8 @@ async def _with_files(
     bind = directory.outermost
     local = Path(await trio.to_thread.run_sync(os.path.realpath, directory.local))
     name = f"{bind.where}: {bind.written}"
+    if not (place.is_new or place.is_mounted):
+        given = replace(given, warnings=(*given.warnings, f"{name} is {place.path}, which exists already"))
     if not await trio.Path(local).exists():
         return given
 

@@ -18,6 +18,7 @@ from node.core.credential_masking import MASK
 from node.core.proposer import Proposer
 from orca.errors import InvalidRequestError, PayloadTooLargeError, UpgradePendingError
 from orca.model.ids import ProjectName, StateRevision
+from orca.model.image_pin import without_pin
 from orca.model.roles_and_ca_states import Author
 from orca.model.secrets import SECRET_BYTES_MAX, SECRET_NAME, is_internal, split_secret_id
 from orca.model.sources.variables import ProjectVariables, SetVariablesRequest, VariablesReply, variables_secret
@@ -88,6 +89,12 @@ class VariableStore:
 
 
 def _is_from_git(record: ServiceRecord) -> bool:
-    """Return whether every deploy that the service remembers was that of a commit."""
-    deploys = [revision for revision in record.revisions if revision.is_deploy]
+    """Return whether every deploy that the service remembers was that of a commit, or changed only its image."""
+    deploys = []
+    earlier = None
+    for revision in record.revisions:
+        written = without_pin(revision.spec)
+        if revision.is_deploy and written != earlier:
+            deploys.append(revision)
+        earlier = written
     return bool(deploys) and all(_COMMIT_NOTE.fullmatch(revision.note) for revision in deploys)

@@ -262,6 +262,10 @@ def test_push_starts_a_directory_with_its_files_and_never_overwrites_them(projec
     assert (paths["/config"] / "app.conf").read_text() == "saved by the app"
     assert project.revision == 1
 
+    project.orca("down", project.name, "--yes").good()
+    assert f"./config is {paths['/config']}, which exists already" in project.push().good()
+    assert (paths["/config"] / "app.conf").read_text() == "saved by the app"
+
 
 def test_checkout_on_the_server_keeps_its_directory_and_its_saved_settings(project):
     mounts = '    volumes: ["./data:/data", "./settings.json:/app/settings.json"]\n'
