@@ -25,6 +25,7 @@ from tests.support.hosts.engines import current_docker
 from tests.support.hosts.network import entered
 from tests.support.hosts.releases import LAST_RELEASE, RELEASE_0_3, RELEASE_0_4, export_commit, working_tree
 from tests.support.hosts.replicated_postgres import SERVICE, Ledger
+from tests.support.images import WEB_IMAGE
 from tests.support.oidc.provider import (
     AUTHORIZATION_PATH,
     CLIENT_SECRET,
@@ -42,6 +43,15 @@ only_since_0_4 = pytest.mark.parametrize("commit", RELEASES_SINCE_0_4, indirect=
 SWITCHOVERS_MAX = 3
 STORE = """services:
   store: { image: "redis:7", restart: always, ports: ["6379:6379"] }
+"""
+NOTES = f"""name: notes
+services:
+  web:
+    image: {WEB_IMAGE}
+    command: sleep 9999
+    environment: ["KEY=${{KEY:-dev}}"]
+    volumes: ["./data:/data"]
+    stop_grace_period: 0s
 """
 
 
@@ -202,6 +212,16 @@ def test_user_of_the_last_release_creates_a_webhook(cluster, comments, session):
     assert webhook_of(host)["created_by"] == "sso:admin@example.com"
 
 
+def test_last_release_deploys_a_project_with_an_env_file_and_a_directory(cluster):
+    laptop = cluster.workstation
+    laptop.path("notes").mkdir()
+    laptop.path("notes/compose.yaml").write_text(NOTES)
+    laptop.run("sh", "-ec", "cd notes; git init -b main; git add .; git commit -m Notes; echo KEY=real >.env").good()
+    cluster.orca("deploy", "notes")
+    cluster.orca("exec", "notes/web", "--", "sh", "-c", "echo saved >/data/note")
+    cluster.orca("stop", "notes/web")
+
+
 @pytest.mark.usefixtures("writes_to_held_port")
 def test_upgrade_of_a_standby_replaces_no_container(cluster, comments, ledger):
     upgrade(cluster, cluster.others(wait_for_protection(comments))[0], comments, ledger)
@@ -268,6 +288,20 @@ def test_unchanged_deploy_after_the_upgrade_replaces_no_container(cluster, comme
     comments.shell("orca deploy").good()
     ledger.deploy()
     assert cluster.container_starts() == containers
+
+
+def test_push_waits_for_the_variables_of_the_last_release_and_finds_its_directory(cluster):
+    laptop = cluster.workstation
+    push = ("git", "-C", "notes", "push", "orca::notes", "main")
+    cluster.orca("start", "notes/web")
+    containers = cluster.container_starts()
+
+    assert "has not stored: KEY; nothing was changed" in laptop.run(*push).err
+    cluster.orca("deploy", "notes")
+    laptop.run(*push).good()
+
+    assert cluster.container_starts() == containers
+    assert cluster.orca("exec", "notes/web", "--", "sh", "-c", "echo $KEY; cat /data/note").out == "real\nsaved\n"
 
 
 @only_since_0_4
