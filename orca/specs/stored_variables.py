@@ -144,7 +144,7 @@ class VariableSources:
         return sorted(names)
 
 
-def _values(variables: ProjectVariables, keys: Sequence[str], environment: Mapping[str, str]) -> dict[str, str | None]:
+def _values(variables: ProjectVariables, keys: Sequence[str], environment: Mapping[str, str]) -> dict[str, str]:
     """Return the templates of the files `keys`, with `environment` on top."""
     templates = {one.name: one.template for key in keys for one in variables.files.get(key, ()) if one.template}
     return templates | {name: literal(value) for name, value in environment.items()}
