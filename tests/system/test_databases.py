@@ -18,13 +18,11 @@ from tests.support.hosts.databases import (
 )
 from tests.support.hosts.engines import current_docker
 from tests.support.hosts.volumes import disk_path, docker_volumes, owners, view, volume_of, wait_for_cleanup
-from tests.support.hosts.workstation import Workstation
 from tests.support.hosts.writer import assert_stored
 from tests.support.service_files import worker
 
 pytestmark = pytest.mark.steps
 UPDATES = int(os.environ.get("ORCA_DATABASE_UPDATES", "1"))
-BIND = f"{Workstation.project}/pg"
 """A relative bind has the same path on the server as on the machine that deploys it."""
 
 
@@ -92,13 +90,18 @@ def test_running_database_below_its_mount_is_backed_up_and_a_new_one_fails_verif
         cluster.orca("volume", "rm", volume["name"], "--yes")
 
 
+def bind_on(cluster, host):
+    """Return the place of `./pg` on `host`. It is named after the data directory of the node that took its deploy."""
+    return disk_path(host, f"{cluster.hosts[1].data}-projects/storage/pg")
+
+
 def test_first_deploy_creates_the_bind_directory_only_on_the_host_that_receives_it(cluster, writers):
     host = cluster.hosts[1]
     deploy_databases(host, update=0)
     deploy_apps(host)
     assert check_databases(writers, update=0)["bind"].host is host
-    assert host.path(f"{BIND}/PG_VERSION").exists()
-    assert not any(other.path(BIND).exists() for other in cluster.others(host))
+    assert (bind_on(cluster, host) / "PG_VERSION").exists()
+    assert not any(bind_on(cluster, other).exists() for other in cluster.others(host))
 
 
 @pytest.mark.parametrize("update", range(1, UPDATES + 1))
@@ -116,7 +119,7 @@ def test_move_transfers_the_database_and_loses_no_acknowledged_row(cluster, writ
             assert f"to {target.name}" in moved.out
     assert {replica.host.name for replica in check_databases(writers, UPDATES).values()} == {target.name}
     (aside,) = wait_for_cleanup(cluster, volume_of(cluster, "storage/bind"))
-    assert not cluster.hosts[1].path(BIND).exists()
+    assert not bind_on(cluster, cluster.hosts[1]).exists()
     assert disk_path(cluster.hosts[1], aside["path"]).joinpath("PG_VERSION").exists()
 
 
@@ -262,7 +265,7 @@ def test_removed_host_stops_its_replicas_for_good_and_sets_its_data_aside(cluste
     paths = boot_and_find_data()
     assert [disk_path(removed, one).joinpath("PG_VERSION").exists() for one in paths] == [True, True]  # named, bind
     assert all(one in removed.orca("status").out for one in paths)
-    assert not removed.path(f"{BIND}/PG_VERSION").exists()
+    assert not (bind_on(cluster, removed) / "PG_VERSION").exists()
 
     removed.cut_power()
     removed.boot()
