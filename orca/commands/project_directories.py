@@ -172,7 +172,7 @@ async def _with_files(
         state = "have changed, but are" if place.seed else "are"
         warning = (
             f"{name}: the files here {state} not sent, because the project's own are in {place.path}; "
-            "mount it with `:ro` to ship it with every deploy"
+            "only if it is configuration that no service writes, mount it with `:ro` to ship it with every deploy"
         )
         return replace(given, warnings=(*given.warnings, warning))
 

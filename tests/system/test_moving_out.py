@@ -3,6 +3,7 @@
 import json
 import re
 import shutil
+from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
@@ -92,7 +93,7 @@ def before(cluster):
 @pytest.fixture(scope="module")
 def writer(cluster, before):
     n1 = cluster.hosts[0]
-    shutil.copy(docker_plugins()["compose"], n1.path("/root/.docker/cli-plugins/docker-compose"))
+    shutil.copy(docker_plugins()["compose"], n1.path(Path("~root/.docker/cli-plugins/docker-compose").expanduser()))
     n1.write(f"{PROJECT}/www/cgi-bin/rows", ROWS)
     n1.path(f"{PROJECT}/www/cgi-bin/rows").chmod(0o755)
     write_project(n1, COMPOSE)

@@ -1,6 +1,6 @@
 """Create a new project directory with the client's files, on the node that is chosen to have it.
 
-The directory appears by one rename, with all of its files on disk. A path that exists is never touched.
+The directory appears by one rename, with all of its files on disk. A path that exists by then is left alone.
 """
 
 import os
@@ -73,11 +73,13 @@ def unpack(archive: Path, root: Path, path: Path) -> bool:
         tempfile.TemporaryDirectory(prefix=".seed-", dir=real_root) as scratch,
         archive.open("rb") as content,
     ):
+        extract(content, Placement(scratch, "files"), has_root=True, keeps_owner=os.geteuid() == 0)
+        sync_file_system(Path(scratch))
+
+        # This comes last, because the path may have appeared during the extraction, and a rename replaces a file.
         destination = parent.pinned / path.name
         if os.path.lexists(destination):
             return False
-        extract(content, Placement(scratch, "files"), has_root=True, keeps_owner=os.geteuid() == 0)
-        sync_file_system(Path(scratch))
         Path(scratch, "files").rename(destination)
         sync_directory(parent.pinned)
     return True

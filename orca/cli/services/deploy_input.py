@@ -1,7 +1,7 @@
 """Load service files in the context of what the cluster already runs."""
 
 from collections.abc import Mapping, Sequence
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 
 import trio
@@ -32,7 +32,9 @@ async def load_for_cluster(
     Without `upload`, relative binds keep their local paths.
     """
     stored = StoredVariables(client)
-    options = replace(options, compose=replace(options.compose, stored_of=stored.of, committed_text=committed_text))
+    # Many services may name one env file, and git need not be asked for each.
+    compose = replace(options.compose, stored_of=stored.of, committed_text=cache(committed_text))
+    options = replace(options, compose=compose)
     loaded = await _load_as_deployed(client, paths, options)
     given = stored.complete(loaded)
     if upload is not None:
