@@ -85,10 +85,10 @@ def switchover_text(view: FailoverView, target_name: str, *, accepts_loss: bool)
         effect = f"gives up the writes to {project} that the standby lacks, even those that clients saw succeed"
         return PlanText(effect=effect, lines=tuple(lines))
 
-    warnings = []
+    warnings = list(view.losses_of_a_move)
     if view.is_history_only:
         warnings.append(f"the earlier snapshots of {project} do not move with it, and are deleted")
-    effect = f"briefly stops the services that use the volumes of {project}, and loses no write"
+    effect = f"briefly stops the services that use the volumes of {project}, and loses no write to them"
     return PlanText(effect=effect, lines=tuple(lines), warnings=tuple(warnings))
 
 

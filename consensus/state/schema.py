@@ -42,6 +42,8 @@ _CRON_SINCE_2: Final = re.compile(r"@midnight|@annually|\b(?!(?:sun|0+)-)\w+-(?:
 
 def schema_of_spec(spec: ServiceSpec) -> int:  # noqa: PLR0911 - one for each gate
     """Return the oldest schema that has every field that `spec` uses."""
+    if spec.failover is not None and spec.failover.disposable:
+        return SchemaGate.DISPOSABLE_PATHS
     if spec.updates is not None:
         return SchemaGate.UPDATES
     if without_strictness(spec) is not spec:
@@ -74,6 +76,8 @@ def _sets_snapshot_interval(spec: ServiceSpec) -> bool:
 
 def _failover_key(spec: ServiceSpec) -> str:
     """Return the key of the newest setting of failover, history or held responses in `spec`; empty if it has none."""
+    if spec.failover is not None and spec.failover.disposable:
+        return "failover.disposable"
     if spec.ingress.tunnel is not None:
         return "ingress.tunnel"
     if _sets_snapshot_interval(spec):

@@ -162,7 +162,7 @@ LIMITS: Final = (
         fields={
             ServiceSpec: "failover has_append_only_file holds_calls is_tunnel",
             FailoverSpec: "standbys prefer is_strict hold_timeout_s snapshot_every_s rebuild_after_s "
-            "verify_every_s history",
+            "verify_every_s history disposable",
             HistorySpec: "keep_s bytes_max",
             MountSpec: "target kind source read_only shared is_data must_exist options",
             MountOptions: "no_copy selinux tmpfs",

@@ -21,7 +21,7 @@ from node.mesh.stream_purpose import Purpose
 from node.monitoring.clock_watch import ClockWatch
 from node.monitoring.doctor.ca_checks import ca_findings
 from node.monitoring.doctor.node_report import ReportBuilder, make_doctor
-from node.monitoring.doctor.project_checks import project_findings, volume_findings
+from node.monitoring.doctor.project_checks import project_findings, stray_data_findings, volume_findings
 from node.monitoring.endpoints.diagnostics import DiagnosticsEndpoints
 from node.monitoring.endpoints.events import EventEndpoints
 from node.monitoring.endpoints.timeseries import SeriesEndpoints
@@ -189,6 +189,7 @@ class Monitoring:
         denied = await destination_findings(self._monitored.network.egress)
         state = self._cluster.replica.state
         findings = (*drill_findings(state), *reply.findings, *denied, *backups, *project_findings(state))
+        findings += tuple(stray_data_findings(state, self._context.observed.statuses))
         findings += tuple(public_port_findings(state))
         findings += tuple(ca_findings(ca_ends(state), self._context.clock.wall()))
         return replace(

@@ -3,6 +3,7 @@
 from collections.abc import Collection, Iterator, Sequence
 from typing import Final
 
+from consensus.scheduler.failover.service_gaps import memory_fix
 from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.handlers.deploy_order import subjects_of
 from consensus.state.handlers.services import pruned_by
@@ -15,7 +16,10 @@ from orca.model.ids import DEFAULT_PROJECT, ProjectName, SpecRevision, display_n
 from orca.model.job_derivation import is_run
 from orca.model.postgres import PostgresSpec, Priority
 from orca.model.removal import RemovalRequest
+from orca.model.replication import replicates_itself
 from orca.model.spec import ServiceSpec
+from orca.model.storage import written_volumes
+from orca.model.tested_apps import known_app
 
 _WITNESS_ADVICE: Final = "A small third host is enough: `orca nodes add HOST --witness`"
 
@@ -75,6 +79,30 @@ def _failover_warnings(state: ClusterState, specs: Sequence[ServiceSpec]) -> Ite
     for project, settings in sorted(asking.items()):
         if settings.fails_over:
             yield from _witness_notes(state, project, settings)
+    yield from _app_notes(state, specs)
+
+
+def _app_notes(state: ClusterState, specs: Sequence[ServiceSpec]) -> Iterator[str]:
+    """Say once, when a service first fails over, how much is known about the way in which it saves its data."""
+    untested: dict[ProjectName, list[str]] = {}
+    for spec in specs:
+        earlier = state.services.get(spec.id)
+        if not spec.fails_over or (earlier is not None and earlier.spec.fails_over) or not written_volumes(spec):
+            continue
+        app = known_app(spec)
+        if app is not None and app.loses == "files":
+            yield f"{display_name(spec.id)} can write files outside its volumes, which a takeover loses; {app.setting}"
+        elif fix := memory_fix(spec):
+            yield f"{display_name(spec.id)} can acknowledge writes that a takeover loses; {fix}"
+        elif app is None and not replicates_itself(spec) and not spec.has_append_only_file:
+            untested.setdefault(spec.project, []).append(spec.name)
+
+    for project, names in sorted(untested.items()):
+        yield (
+            f"Orca keeps what an app has written to its volumes, but not what is only in its memory, and has not been "
+            f"tested with the image of {', '.join(names)}. To check it, save something in the app, run "
+            f"`orca deploy -p {project}-check --data-from {project} --expires 1h`, and look for it in that preview"
+        )
 
 
 def _witness_notes(state: ClusterState, name: str, settings: FailoverSpec | PostgresSpec) -> Iterator[str]:

@@ -50,6 +50,7 @@ from node.workloads.reconciler.machine import Reconciler
 from node.workloads.reconciler_adapter import AssignmentTracker, affects_routes, is_final, verdict_of
 from node.workloads.singletons.setup import make_singletons
 from node.workloads.start_preparation import WorkloadBuilder
+from node.workloads.stray_data import StrayData
 from orca.model.allocation import Allocation, AllocationStatus, Endpoint, Phase
 from orca.model.event import EventKind, Severity
 from orca.model.healthcheck import Healthcheck
@@ -113,6 +114,7 @@ class ReplicaRunner:
         self.members = MemberDriver(node, cluster.replica, self._observed)
         self._without_shell: set[AllocationId] = set()
         self.probation = Probation(self._publish_again)
+        self.stray_data = StrayData(node, lambda: cluster.replica.state, self._observed, self._publish_again)
         self.early = None if docker is None else EarlyCreation(node, lambda: cluster.replica.state, docker, builder)
         machine = Reconciler(node, config.reconciler, context.rng(), finished)
         self.reconciler = ReconcilerDriver(machine, runtimes, self, clock, config.reconciler, attached.launch)
@@ -234,6 +236,9 @@ class ReplicaRunner:
             status = msgspec.structs.replace(status, address=self._traffic.address_of(status.allocation))
         if status.allocation in self._without_shell:
             status = msgspec.structs.replace(status, lacks_shell=True)
+        status = msgspec.structs.replace(
+            status, stray_directories=self.stray_data.directories.get(status.allocation, ())
+        )
         if container := self._container_with_volumes(status):
             status = msgspec.structs.replace(status, container=container)
         before = self._observed.statuses.get(status.allocation)

@@ -242,6 +242,7 @@ class Workloads:
             return {}
         return {
             "host disks": partial(watch_host_disks, cluster.local_node, context.data_path, docker),
+            "stray data": partial(self._runner.stray_data.run, docker),
             "replaced containers": partial(
                 kill_replaced_containers, context, docker, self._runner.failover, lambda: cluster.replica.state
             ),

@@ -92,6 +92,7 @@ class AllocationStatus(msgspec.Struct, frozen=True, kw_only=True):
     `container` is the short ID of a container with volumes, which is its hostname unless it was given one.
     `lacks_shell` means that a Redis runs as written, because its image cannot run the script for its append-only file.
     `has_failed_to_start` means that the runtime has refused or timed out its last start, before the app's code ran.
+    `stray_directories` have data, although they are outside the volumes. They are set only if the service fails over.
     """
 
     allocation: AllocationId
@@ -118,3 +119,4 @@ class AllocationStatus(msgspec.Struct, frozen=True, kw_only=True):
     container: str = ""
     lacks_shell: bool = False
     has_failed_to_start: bool = False
+    stray_directories: tuple[str, ...] = ()

@@ -29,6 +29,7 @@ class FailoverSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
     rebuilt elsewhere, and the contents of each are compared with the owner's every `verify_every_s`.
     With 0 `standbys`, the project only keeps its `history`, and has a standby only while it moves to that node.
     `is_strict` (schema 6) means that the user asked for durability, which then also holds beside a witness.
+    Files below the `disposable` paths of a container (schema 7) are not reported as data outside its volumes.
     """
 
     standbys: int = 2
@@ -39,6 +40,7 @@ class FailoverSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
     history: HistorySpec = HistorySpec()
     snapshot_every_s: float = DEFAULT_SNAPSHOT_EVERY_S
     is_strict: bool = False
+    disposable: tuple[str, ...] = ()
 
     def __post_init__(self) -> None:
         # msgspec omits only the default object itself. An equal value from a file or a request would be encoded, and

@@ -8,7 +8,7 @@ import msgspec
 from orca.model.failover import DEFAULT_SNAPSHOT_EVERY_S, HoldDelay
 from orca.model.ids import NodeId, ProjectName, ServiceId
 from orca.model.open_enum import OpenEnum
-from orca.model.protection import Protection
+from orca.model.protection import GapKind, Protection
 from orca.model.units import WallMs
 from orca.model.wording import Condition, Remark
 
@@ -21,7 +21,7 @@ class FailoverState(OpenEnum):
     """Where the replication of a project's volumes stands. `Protection` says what the project would lose."""
 
     PROTECTED = "protected"
-    """A standby would take over with every confirmed write."""
+    """A standby would take over with all that was written to the volumes before a confirmed response."""
     PARTIAL = "partial"
     """The volumes in the pool are protected, but others cannot fail over."""
     UNPROTECTED = "unprotected"
@@ -166,6 +166,12 @@ class FailoverView(_View, frozen=True, kw_only=True):
         # A gap without a fix of its own repeats a concern, or the `change` that is in progress.
         texts = (gap.text for gap in gaps if gap.fix)
         return (*self.concerns, *texts)
+
+    @property
+    def losses_of_a_move(self) -> tuple[str, ...]:
+        """What even a planned move of its replicas would lose."""
+        gaps = () if self.protection is None else self.protection.gaps
+        return tuple(f"{self.project}: {gap.text}" for gap in gaps if gap.kind is GapKind.STRAY_DATA)
 
 
 def failing_over(views: Iterable[FailoverView]) -> tuple[FailoverView, ...]:

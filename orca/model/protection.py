@@ -12,7 +12,7 @@ class ProtectionLevel(OpenEnum):
     """Writes that no client was told about, such as a worker's, can be lost at every level."""
 
     PROTECTED = "protected"
-    """A takeover can happen, and everything that a client was told is saved would survive it."""
+    """A takeover can happen, and all that the app has written to its volumes before a response would survive it."""
     PARTIAL = "partial"
     """A takeover can happen, but some acknowledged writes, volumes or addresses would not survive it."""
     UNPROTECTED = "unprotected"
@@ -40,6 +40,8 @@ class GapKind(OpenEnum):
     DOCKER_SOCKET = "docker-socket"
     MEMORY = "memory"
     """A server acknowledges writes that it has only in its memory."""
+    STRAY_DATA = "stray-data"
+    """A replica has data outside its volumes."""
     DNS = "dns"
     CAPACITY = "capacity"
     """The other nodes lack the room for everything that one node runs."""

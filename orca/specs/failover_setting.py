@@ -16,7 +16,7 @@ from orca.specs.value_checks import between
 
 STANDBYS_MAX: Final = 4
 _DAY_S: Final = 86_400
-_KEYS: Final = ("standbys", "prefer", "hold_timeout", "snapshot_every", "rebuild_after", "verify_every")
+_KEYS: Final = ("standbys", "prefer", "hold_timeout", "snapshot_every", "rebuild_after", "verify_every", "disposable")
 _NO_HISTORY: Final = HistorySpec(keep_s=0.0)
 
 
@@ -60,6 +60,7 @@ def _with_failover(item: Item, inherited: FailoverSpec | None) -> FailoverSpec |
         rebuild_after_s=table.read("rebuild_after", Item.duration, base.rebuild_after_s),
         verify_every_s=table.read("verify_every", Item.duration, base.verify_every_s),
         history=base.history,
+        disposable=table.read("disposable", Item.strings_or_one, base.disposable),
     )
 
 
@@ -105,6 +106,9 @@ def _range_faults(failover: FailoverSpec) -> Iterator[Fault]:
     yield from between(1, 3600, " s")("failover.snapshot_every", failover.snapshot_every_s)
     yield from between(1, 31 * _DAY_S, " s")("failover.rebuild_after", failover.rebuild_after_s)
     yield from between(5, 366 * _DAY_S, " s")("failover.verify_every", failover.verify_every_s)
+    for path in failover.disposable:
+        if not path.startswith("/"):
+            yield Fault("failover.disposable", f"{path!r} is not an absolute path", 'a path such as "/app/thumbnails"')
     if failover.history.keep_s or not failover.fails_over:
         yield from between(60, 31 * _DAY_S, " s")("history.keep", failover.history.keep_s)
     if (space := failover.history.bytes_max) and not 2**20 <= space <= 2**60:

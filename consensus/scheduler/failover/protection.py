@@ -8,6 +8,7 @@ from consensus.scheduler.failover.port_gaps import closed_port_gaps
 from consensus.scheduler.failover.quorum import Voters
 from consensus.scheduler.failover.redis_gaps import redis_gaps
 from consensus.scheduler.failover.service_gaps import service_gaps
+from consensus.scheduler.failover.stray_data_gaps import stray_data_gaps
 from consensus.scheduler.failover.volumes import FailoverProject
 from consensus.scheduler.placement.feasible import check_static_fit
 from consensus.state.failover_records import FailoverGroup
@@ -48,6 +49,7 @@ def protection_of(
     gaps += _stranded_services(situation, project)
     gaps += _dns_gaps(situation, project)
     gaps += redis_gaps(situation, project.specs)
+    gaps += stray_data_gaps(state, situation.statuses, project.specs)
     gaps += closed_port_gaps(situation, project.specs)
     return protection_with(gaps)
 

@@ -6,18 +6,17 @@ from typing import Final
 
 from consensus.state.host_ties import uses_engine_socket
 from orca.model.connectivity import definition_of, is_isolated, network_of
-from orca.model.image_pin import image_of
 from orca.model.protection import GapKind, ProtectionGap
 from orca.model.published_ports import can_relay, describe_ports, has_opted_out
 from orca.model.redis_server import can_get_append_only_file, is_dragonfly, replies_from_memory
 from orca.model.replication import replicates_itself
 from orca.model.spec import ContainerImage, PortSpec, Protocol, ServiceSpec
 from orca.model.storage import local_volumes
+from orca.model.tested_apps import known_app
 
 TURN_ON: Final = "remove `failover: false` from the service"
 DEPLOY_AGAIN: Final = "deploy again once every node is upgraded"
 OPT_IN: Final = "remove it from `ingress.unheld_ports`, and do not set `ingress.hold` to false"
-_MONGO: Final = re.compile(r"(.*/)?(mongo|mongodb(-community-server)?|percona-server-mongodb)([:@][^/]*)?")
 _DELAYED_COMMIT: Final = re.compile(r"synchronous[_-]commit=off|innodb[_-]flush[_-]log[_-]at[_-]trx[_-]commit=0")
 
 
@@ -38,7 +37,7 @@ def service_gaps(spec: ServiceSpec) -> Iterator[ProtectionGap]:
     if any(not volume.mount.read_only for volume in local_volumes(spec)):
         if not spec.fails_over:
             yield ProtectionGap(kind=GapKind.VOLUME, problem=f"{spec.name} has opted out of failover", fix=TURN_ON)
-        elif fix := _memory_fix(spec):
+        elif fix := memory_fix(spec):
             problem = f"{spec.name} can acknowledge writes that are only in its memory"
             yield ProtectionGap(kind=GapKind.MEMORY, problem=problem, fix=fix)
 
@@ -115,7 +114,7 @@ def _route_gaps(spec: ServiceSpec) -> Iterator[ProtectionGap]:
             )
 
 
-def _memory_fix(spec: ServiceSpec) -> str:
+def memory_fix(spec: ServiceSpec) -> str:
     """Return how to make a well-known server write before it replies; empty if it does, or is not known."""
     if replies_from_memory(spec) and not spec.has_append_only_file:
         if can_get_append_only_file(spec):
@@ -128,8 +127,10 @@ def _memory_fix(spec: ServiceSpec) -> str:
     if is_dragonfly(spec):
         return "use Redis or Valkey, or mount a tmpfs instead of its volume if it is only a cache"
 
+    app = known_app(spec)
+    if app is not None and app.loses == "memory":
+        return f"{app.setting}, which Orca cannot check"
+
     command = " ".join(spec.source.command or ()) if isinstance(spec.source, ContainerImage) else ""
-    if _MONGO.fullmatch(image_of(spec)):
-        return "have every client connect with `journal=true`, which Orca cannot check"
     setting = _DELAYED_COMMIT.search(command)
     return "" if setting is None else f"remove `{setting[0]}` from its command"

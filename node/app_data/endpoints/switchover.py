@@ -5,12 +5,14 @@ from dataclasses import dataclass
 from typing import Annotated
 
 import msgspec
+from msgspec.structs import replace
 
 from consensus.postgres.failover import Reports, can_fail_over, primary_report, streaming_members
 from consensus.postgres.health import reports_of
 from consensus.scheduler.context import SchedulingContext
 from consensus.scheduler.failover.obstacles import describe_missing_standby
 from consensus.scheduler.failover.status import failover_view
+from consensus.scheduler.failover.stray_data_gaps import stray_data_gaps
 from consensus.scheduler.failover.switchover import fit_successors, move_obstacles
 from consensus.scheduler.failover.volumes import failover_projects
 from consensus.state.cluster import ClusterState
@@ -29,6 +31,7 @@ from orca.model.ids import NodeId, ProjectName, ServiceId, display_name
 from orca.model.node import NodeAvailability
 from orca.model.postgres import ProjectSwitchoverRequest, SwitchoverReply, SwitchoverRequest
 from orca.model.project_view import ActionPlan
+from orca.model.protection import protection_with
 from orca.project_texts import switchover_text
 
 
@@ -118,7 +121,10 @@ class SwitchoverEndpoints:
 def switchover_plan(situation: SchedulingContext, name: ProjectName, request: SwitchoverRequest) -> ActionPlan:
     """Return what `request` would do. Raises the OrcaError with which it would be rejected."""
     node = choose_owner(situation, name, request)
-    view = failover_view(situation, name, failover_projects(situation.state)[name])
+    project = failover_projects(situation.state)[name]
+    view = failover_view(situation, name, project)
+    gaps = stray_data_gaps(situation.state, situation.statuses, project.specs)
+    view = replace(view, protection=protection_with(gaps))
     text = switchover_text(view, situation.state.nodes[node].name, accepts_loss=request.accept_loss)
     return ActionPlan(text=text, digest=plan_digest(text, node))
 

@@ -167,7 +167,13 @@ async def _prepare_device(device: Path) -> None:
 
 async def _format(device: Path) -> None:
     # The standbys are the redundancy. Duplicate metadata would double the writes of each snapshot.
-    await btrfs.run("mkfs.btrfs", "--nodiscard", "--metadata", "single", "--label", LABEL, device)
+    options = ["--nodiscard", "--metadata", "single", "--label", LABEL]
+
+    # After a snapshot, changing a block of a tree adds a reference to everything that the block points to, and each
+    # of those is written as a block too. Small blocks point to less and cost less. A page is the least that every
+    # kernel can mount.
+    options += ["--nodesize", str(os.sysconf("SC_PAGE_SIZE"))]
+    await btrfs.run("mkfs.btrfs", *options, device)
 
 
 def _allocate(file: Path, size: int) -> None:

@@ -1,18 +1,20 @@
 """Findings about whole projects and their volumes. No I/O."""
 
 import shlex
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from itertools import islice
 from typing import Final
 
+from consensus.scheduler.failover.stray_data_gaps import stray_data_gaps
 from consensus.state.backup_queries import describe_restore
 from consensus.state.cluster import ClusterState
 from consensus.state.domain_overlaps import has_limited_actors, overlaps
 from consensus.state.own_secrets import own_names_in
 from consensus.state.volume_sharing import describe_split, is_split
+from orca.model.allocation import AllocationStatus
 from orca.model.doctor import Finding
 from orca.model.event import Severity
-from orca.model.ids import display_name
+from orca.model.ids import AllocationId, display_name
 
 OVERLAPS_MAX: Final = 200
 
@@ -59,3 +61,12 @@ def volume_findings(state: ClusterState) -> Iterator[Finding]:
         if is_split(state, record):
             problem, fix = describe_split(state, record)
             yield Finding(severity=Severity.WARNING, subject=f"volume {volume}", message=problem, mend=fix)
+
+
+def stray_data_findings(state: ClusterState, statuses: Mapping[AllocationId, AllocationStatus]) -> Iterator[Finding]:
+    """Yield the services that have data outside their volumes."""
+    for service in sorted({status.service for status in statuses.values() if status.stray_directories}):
+        if service in state.services:
+            for gap in stray_data_gaps(state, statuses, [state.services[service].spec]):
+                subject = display_name(service)
+                yield Finding(severity=Severity.WARNING, subject=subject, message=gap.problem, mend=gap.fix)

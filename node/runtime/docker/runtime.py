@@ -27,6 +27,7 @@ from node.runtime.docker.container.leftover_processes import (
     kill_leftover_processes,
 )
 from node.runtime.docker.container.mount_space import read_mount_space
+from node.runtime.docker.container.own_files import OwnFile, read_own_files
 from node.runtime.docker.container.sandbox import Sandbox
 from node.runtime.docker.container.static_addresses import StaticAddresses
 from node.runtime.docker.container.stats import StatsSampler
@@ -708,6 +709,10 @@ class DockerRuntime:
     async def mount_space(self, allocation: AllocationId, targets: tuple[str, ...]) -> tuple[MountSpace, ...]:
         """Return the size and free space of a container's mounts at `targets`."""
         return await read_mount_space(await self._inspect_record(allocation), targets)
+
+    async def own_files(self, allocation: AllocationId) -> tuple[OwnFile, ...]:
+        """Return the files that a running container has written outside its mounts."""
+        return await read_own_files(await self._inspect_record(allocation))
 
     async def endpoints(self, allocation: AllocationId) -> tuple[Endpoint, ...]:
         """Return the container's ports at its bridge address; empty unless it is running."""

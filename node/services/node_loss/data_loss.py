@@ -10,6 +10,7 @@ from consensus.scheduler.data_controller import REPAIR_FIX
 from consensus.scheduler.data_controllers import replication_advice
 from consensus.scheduler.failover.obstacles import failover_advice
 from consensus.scheduler.failover.service_gaps import service_gaps
+from consensus.scheduler.failover.stray_data_gaps import stray_data_gaps
 from consensus.state.backup_queries import is_in_repository, volume_backups
 from consensus.state.failover_records import FailoverGroup
 from consensus.state.replicated_data.lookup import (
@@ -136,11 +137,12 @@ def _pooled_volume(
             severity=Severity.INFO,
             subject=f"volume {volume_label(volume, path)}",
             project=group.project,
-            message=f"keeps every confirmed write; {UNCONFIRMED_WRITES} of {window} may be lost",
+            message=f"keeps what was written to it before a response; {UNCONFIRMED_WRITES} of {window} may be lost",
         )
         specs = [record.spec for record in scenario.state.services.values() if record.spec.project == group.project]
         gaps = [gap for spec in specs for gap in service_gaps(spec) if gap.kind is not GapKind.VOLUME]
         gaps += (gap for gap in scenario.call_gaps.of_project(specs) if gap.kind is GapKind.CALL)
+        gaps += stray_data_gaps(scenario.state, scenario.facts.observed.statuses, specs)
         if not gaps or scenario.node != group.owner:
             return impact
         message = f"may lose acknowledged writes: {gaps[0].problem}"

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator, Sequence
 
+from consensus.scheduler.failover.service_gaps import memory_fix
 from consensus.state.cluster import ClusterState
 from consensus.state.former_services import find_revision
 from consensus.state.records import RevisionRecord
@@ -11,6 +12,7 @@ from orca.model.ids import display_name
 from orca.model.image_pin import image_of, pin_of
 from orca.model.restore import ServiceReturn
 from orca.model.secrets import split_secret_id
+from orca.model.storage import written_volumes
 
 
 def service_returns(state: ClusterState, goals: Goals, revisions: Sequence[RevisionRecord]) -> Iterator[ServiceReturn]:
@@ -27,12 +29,20 @@ def service_returns(state: ClusterState, goals: Goals, revisions: Sequence[Revis
 
 
 def review_goals(state: ClusterState, goals: Goals, revisions: Sequence[RevisionRecord]) -> Iterator[str]:
-    """Yield the warnings about the code that runs after a restore."""
+    """Yield the warnings about the code that runs after a restore, and about the data that it finds."""
     running = [revision for revision in revisions if goals[revision.spec.id].is_running]
     served = set()
     for revision in running:
         yield from _review_revision(state, revision)
         served |= {route.claim for route in revision.spec.routes}
+
+    for service in sorted(goals.keys() & state.services.keys()):
+        spec = state.services[service].spec
+        if written_volumes(spec) and (fix := memory_fix(spec)):
+            yield (
+                f"{display_name(service)} can keep acknowledged writes only in its memory, so its restored data may "
+                f"be much older than that time; to prevent that in future, {fix}"
+            )
 
     returning = {revision.spec.id for revision in revisions}
     for service, goal in sorted(goals.items()):

@@ -248,6 +248,7 @@ async def drain_command(
 
 
 async def _warn_of_unreplicated_data(client: "NodeClient", name: str, console: "Console") -> None:
+    from orca.cli.output.failover import stray_data_warnings
     from orca.cli.output.postgres import unreplicated_warnings
     from orca.errors import NotFoundError
 
@@ -255,7 +256,10 @@ async def _warn_of_unreplicated_data(client: "NodeClient", name: str, console: "
         node = (await client.node_care(name)).node
     except NotFoundError:
         return  # the leader decides: it may know a node that has only just joined
-    for warning in unreplicated_warnings((await client.services()).services, [node]):
+    reply = await client.services()
+    for warning in unreplicated_warnings(reply.services, [node]):
+        console.warning(warning)
+    for warning in stray_data_warnings(reply.failover, reply.services, [node]):
         console.warning(warning)
 
 

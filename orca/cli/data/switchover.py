@@ -42,7 +42,9 @@ async def switchover_command(
     is_dry_run: bool = False,
 ) -> None:
     """Make a standby take over, and wait until it serves."""
+    from orca.cli.confirmation import confirm_in_thread
     from orca.cli.output.plan_text import show_dry_run
+    from orca.cli.output.text_layout import clean
     from orca.commands.switch_project import SWITCHOVER_S, resolve_switchover
     from orca.errors import InvalidRequestError
     from orca.model.failover_view import FailoverView
@@ -58,6 +60,11 @@ async def switchover_command(
         elif isinstance(found, FailoverView):
             if accept_loss:
                 await _confirm_loss(session, found, is_sure=is_sure)
+            elif found.losses_of_a_move and to not in {found.owner, found.owner_name}:
+                for loss in found.losses_of_a_move:
+                    session.console.warning(clean(loss))
+                if not is_sure:
+                    await confirm_in_thread(session.console, "Switch over, and lose those files?")
             await _switch_project(session, client, found, request, timeout_s or SWITCHOVER_S)
         else:
             await _switch_database(session, client, found, request, timeout_s or SWITCHOVER_S)
@@ -87,7 +94,8 @@ async def _switch_project(
 
     reply = await client.switch_project(found.project, request)
     for warning in switchover_text(found, reply.node_name, accepts_loss=reply.is_forced).warnings:
-        session.console.warning(warning)
+        if warning not in found.losses_of_a_move:  # those were shown before the switchover began
+            session.console.warning(warning)
     view = await wait_for_switchover(client, found, reply, timeout_s)
     if session.console.as_json:
         session.console.data(reply)

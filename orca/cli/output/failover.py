@@ -1,11 +1,12 @@
 """Describe the projects whose volumes fail over."""
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable, Iterator
 from typing import TYPE_CHECKING, Final
 
 from orca.backup_times import format_time
 from orca.cli.output.text_layout import clean, wrap
 from orca.model.conditions import failover_remarks
+from orca.model.core_api_view import ServiceView
 from orca.model.failover import DEFAULT_SNAPSHOT_EVERY_S
 from orca.model.failover_view import FailoverState, FailoverView
 from orca.model.protection import Protection, ProtectionLevel
@@ -75,6 +76,19 @@ def _history_line(view: FailoverView) -> str:
     copying = view.standbys and f"copying it to {', '.join(one.node_name for one in view.standbys)}"
     parts = (f"history on {view.owner_name}, without failover", view.change or copying or "")
     return clean(f"{view.project}: {'; '.join(filter(None, parts))}")
+
+
+def stray_data_warnings(
+    views: Iterable[FailoverView], services: Iterable[ServiceView], nodes: Collection[str]
+) -> Iterator[str]:
+    """Yield what the projects that have a replica on one of `nodes` would lose if their replicas moved."""
+    projects = set()
+    for service in services:
+        if any(replica.node in nodes for replica in service.allocations):
+            projects.add(service.id.partition("/")[0])
+    for view in views:
+        if view.project in projects:
+            yield from map(clean, view.losses_of_a_move)
 
 
 def show_protection(views: Iterable[FailoverView], console: "Console") -> None:

@@ -7,6 +7,7 @@ from typing import Final
 from urllib.parse import urlencode
 
 from orca.cli.output.console import Console
+from orca.cli.output.failover import stray_data_warnings
 from orca.cli.output.postgres import unreplicated_warnings
 from orca.cli.servers.connection import Connection, HostStepError
 from orca.cli.servers.hosts import ask_node, confirm, on_each, take_over, wait_out
@@ -60,8 +61,11 @@ class RollingReboot:
         for host in self._hosts:
             plan.append(f"  {self._states[host.label].name} ({host.label})")
             plan += [f"    {line}" for line in describe_interruptions(self._predict_loss(host))]
-        services = ask_node(self._hosts[0], "/v1/status", StatusReply).services
-        for warning in unreplicated_warnings(services, [state.node for state in self._states.values()]):
+        status = ask_node(self._hosts[0], "/v1/status", StatusReply)
+        nodes = [state.node for state in self._states.values()]
+        for warning in unreplicated_warnings(status.services, nodes):
+            self._console.warning(warning)
+        for warning in stray_data_warnings(status.failover, status.services, nodes):
             self._console.warning(warning)
         confirm(self._console, plan, is_confirmed=is_confirmed)
         take_over(self._hosts, self._states)

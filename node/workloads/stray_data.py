@@ -1,0 +1,131 @@
+"""Notice the replicas that keep data outside their volumes, where no takeover, switchover or restore finds it.
+
+Nearly every container writes something to its own file system. A file counts as data unless there is evidence that the
+app can do without it:
+
+- It was written while the replica started, and not since. The next start writes it again.
+- It is empty, as a lock is.
+- Its place or its name says so, by the Filesystem Hierarchy Standard or by a common convention.
+- The user has listed it in `failover.disposable`.
+"""
+
+import posixpath
+import re
+from collections import Counter
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from pathlib import PurePosixPath
+from typing import Final
+
+import trio
+
+from consensus.state.cluster import ClusterState
+from node.core.observed_state import ObservedTable
+from node.runtime.docker import DockerRuntime
+from node.runtime.docker.container.own_files import OwnFile
+from orca.errors import OrcaError
+from orca.model.allocation import AllocationStatus, Phase
+from orca.model.ids import AllocationId, NodeId
+from orca.model.spec import RuntimeKind, ServiceSpec
+
+CHECK_S: Final = 5.0
+DIRECTORIES_MAX: Final = 3
+"""The status of a replica is sent to every node, so it names only those with the most files."""
+_IDLE_FACTOR: Final = 100
+"""After a search, the node pauses for this many times as long as that took."""
+_START_MS_MAX: Final = 120_000
+"""A daemon that restarts finds its replicas ready anew, which says nothing about their start."""
+_PATH_LENGTH_MAX: Final = 200
+
+_TRANSIENT_PLACES: Final = ("/run", "/var/run", "/var/lock", "/var/spool/cron")
+_TRANSIENT_NAME: Final = re.compile(
+    r"/\.?(tmp|temp|caches?|logs?)/|/__pycache__/|/_logs/|\.(log(\.\d+)?|pid|lock)$|/\.\w+_history$", re.IGNORECASE
+)
+
+
+def stray_directories(files: Iterable[OwnFile], status: AllocationStatus, disposable: Iterable[str]) -> tuple[str, ...]:
+    """Return the directories in which a ready replica has data. No I/O."""
+    if status.started_at_ms is None or status.ready_since_ms is None:
+        return ()
+    start_ended_ms = min(status.ready_since_ms, status.started_at_ms + _START_MS_MAX)
+    ignored_places = (*_TRANSIENT_PLACES, *disposable)
+
+    counts: Counter[PurePosixPath] = Counter()
+    for file in files:
+        is_from_start = status.started_at_ms - 1000 <= file.changed_at_ms <= start_ended_ms
+        if is_from_start or not file.size_bytes or _TRANSIENT_NAME.search(file.path):
+            continue
+        path = PurePosixPath(file.path)
+        if not any(path.is_relative_to(place) for place in ignored_places):
+            # Nobody can mount a volume at the root, so a file there stands for itself.
+            counts[path if path.parent == path.parent.parent else path.parent] += 1
+
+    topmost = _merge_subdirectories(counts)
+    return tuple(sorted(_printable(directory) for directory, _ in topmost.most_common(DIRECTORIES_MAX)))
+
+
+def _merge_subdirectories(counts: Counter[PurePosixPath]) -> Counter[PurePosixPath]:
+    """Replace directories that are near each other by the one that has them all, such as the years of uploads."""
+    branches: dict[tuple[str, ...], list[PurePosixPath]] = {}
+    for directory in counts:
+        # Directories such as /var/lib belong to the system, so they are never the app's.
+        depth = 4 if directory.parts[1] in {"usr", "var"} else 3
+        branches.setdefault(directory.parts[:depth], []).append(directory)
+
+    merged: Counter[PurePosixPath] = Counter()
+    for directories in branches.values():
+        common = PurePosixPath(posixpath.commonpath(directories))
+        merged[common] = sum(counts[directory] for directory in directories)
+    return merged
+
+
+def _printable(directory: PurePosixPath) -> str:
+    """A name may be long, and need not be UTF-8."""
+    return str(directory).encode(errors="replace").decode()[:_PATH_LENGTH_MAX]
+
+
+class StrayData:
+    """Searches the replicas on `node` whose projects fail over, and calls `changed` when it finds something else."""
+
+    def __init__(
+        self,
+        node: NodeId,
+        state: Callable[[], ClusterState],
+        observed: ObservedTable,
+        changed: Callable[[AllocationId], None],
+    ) -> None:
+        self._node = node
+        self._state = state
+        self._observed = observed
+        self._changed = changed
+        self.directories: dict[AllocationId, tuple[str, ...]] = {}
+
+    async def run(self, docker: DockerRuntime) -> None:
+        """Run until cancelled."""
+        while True:
+            began_at = trio.current_time()
+            allocations = list(self._state().allocation_table.of_node(self._node))
+            self.directories = {one: self.directories[one] for one in allocations if one in self.directories}
+            for allocation in allocations:
+                with suppress(OrcaError):  # the container has gone, or Docker is down
+                    await self._check(docker, allocation)
+
+            took_s = trio.current_time() - began_at
+            await trio.sleep(min(max(CHECK_S, took_s * _IDLE_FACTOR), 300))
+
+    async def _check(self, docker: DockerRuntime, allocation: AllocationId) -> None:
+        status = self._observed.statuses.get(allocation)
+        record = None if status is None else self._state().services.get(status.service)
+        if status is None or record is None or status.phase is not Phase.RUNNING or not status.is_ready:
+            return
+
+        found: tuple[str, ...] = ()
+        if record.spec.failover is not None and _is_watched(record.spec):
+            found = stray_directories(await docker.own_files(allocation), status, record.spec.failover.disposable)
+        if found != self.directories.get(allocation, ()):
+            self.directories[allocation] = found
+            self._changed(allocation)
+
+
+def _is_watched(spec: ServiceSpec) -> bool:
+    return spec.fails_over and spec.runtime is RuntimeKind.DOCKER and not spec.is_job
