@@ -26,12 +26,14 @@ class Origin(msgspec.Struct, frozen=True, gc=False):
         return self.scheme == b"https"
 
     def fields(self, host: bytes) -> list[Field]:
-        """Return the X-Forwarded-* and Forwarded (RFC 7239) headers for a request to `host`."""
+        """Return the X-Forwarded-*, X-Real-IP and Forwarded (RFC 7239) headers for a request to `host`."""
         host = self.host or host
-        client = (b'"[%b]"' if ":" in self.client else b"%b") % self.client.partition("%")[0].encode("ascii")
+        address = self.client.partition("%")[0].encode("ascii")
+        client = b'"[%b]"' % address if b":" in address else address
         quoted = host.translate(None, b'"\\;,')
         return [
             (b"X-Forwarded-For", self.chain),
+            (b"X-Real-IP", address),
             (b"X-Forwarded-Proto", self.scheme),
             (b"X-Forwarded-Host", host),
             (b"Forwarded", b'for=%b;proto=%b;host="%b"' % (client, b"https" if self.is_secure else b"http", quoted)),

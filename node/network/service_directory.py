@@ -166,6 +166,7 @@ class Directory:
                 continue
             ready = self._ready(record)
             serving.update(one.allocation for one in ready)
+            ready = ready or self._never_ready(record, now_ms)
             route = self._route(record, ready, running, shared, reachable)
             if route.local or route.remote or route.members or route.relayed:
                 routes.append(route)
@@ -350,6 +351,24 @@ class Directory:
         placed = state.allocation_table.of_service(record.id).values()
         presumed = {one.id for one in placed if self._is_presumed_ready(one)}
         return ready_backends(state, record, believed.statuses, self.own, believed.nodes, presumed)
+
+    def _never_ready(self, record: ServiceRecord, now_ms: WallMs) -> tuple[Backend, ...]:
+        """Return the replicas that have been running for a while without becoming ready.
+
+        They take connections if no other does, as they would under Compose. The members of a cluster, such as MinIO's
+        servers, become healthy only once they have reached each other.
+        """
+        if record.spec.runtime is not RuntimeKind.DOCKER or record.spec.postgres is not None or may_sleep(record):
+            return ()
+        waiting = set()
+        for allocation in self._state().allocation_table.of_service(record.id):
+            status = self._observed.statuses.get(allocation)
+            if status is None or status.phase is not Phase.RUNNING or status.started_at_ms is None:
+                continue
+            has_been_ready = status.ready_since_ms is not None and status.ready_since_ms >= status.started_at_ms
+            if not has_been_ready and now_ms - status.started_at_ms >= STARTING_MS:
+                waiting.add(allocation)
+        return ready_backends(self._state(), record, self._observed.statuses, self.own, self._observed.nodes, waiting)
 
     def _is_presumed_ready(self, allocation: Allocation) -> bool:
         """A replica keeps its traffic across a restart of either daemon, until a probe fails or it restarts."""

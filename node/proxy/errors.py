@@ -70,11 +70,19 @@ class UpstreamLostError(TransportError):
     """The upstream refused the connection, disconnected, stalled or sent invalid HTTP.
 
     `is_unsent`: it certainly received none of the request. `is_silent`: it failed before the first response byte.
+    `defect` is a sentence that says why its response is invalid, without quoting it.
     """
 
     def __init__(
-        self, reason: str, *, is_timeout: bool = False, is_unsent: bool = False, is_silent: bool = False
+        self,
+        reason: str,
+        *,
+        is_timeout: bool = False,
+        is_unsent: bool = False,
+        is_silent: bool = False,
+        defect: str = "",
     ) -> None:
         super().__init__(reason, is_timeout=is_timeout)
         self.is_unsent = is_unsent
         self.is_silent = is_silent
+        self.defect = defect

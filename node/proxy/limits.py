@@ -13,8 +13,9 @@ WAKE_S: Final = 30.0
 class ProxyLimits(msgspec.Struct, frozen=True, kw_only=True):
     """Proxy limits, with sizes in bytes and times in seconds.
 
-    `head_bytes_max`: request line and headers; browsers with many cookies stay below 16 KiB.
-    `target_bytes_max`: request target, as in common servers. `head_lines_max`: headers per head.
+    `head_bytes_max`: request line and headers; cookies of single sign-on can take tens of KiB.
+    `target_bytes_max`: request target. `head_lines_max`: headers per request.
+    `response_head_bytes_max`: status line and headers; with the added ones, HTTP/2 must still be able to relay them.
     `header_timeout_s`: from the first to the last byte of a head; bounds slowloris attacks.
     `idle_timeout_s`: between requests; above the 60 s of many clients and load balancers, so that they close first.
     `stall_timeout_s`: without progress in a body, in either direction; whole transfers have no limit.
@@ -37,8 +38,9 @@ class ProxyLimits(msgspec.Struct, frozen=True, kw_only=True):
     `stop_timeout_s`: for in-flight requests at shutdown.
     """
 
-    head_bytes_max: int = 32 * 1024
-    target_bytes_max: int = 8 * 1024
+    head_bytes_max: int = 64 * 1024
+    target_bytes_max: int = 32 * 1024
+    response_head_bytes_max: int = 120 * 1024
     head_lines_max: int = 100
     header_timeout_s: float = 10.0
     idle_timeout_s: float = 75.0

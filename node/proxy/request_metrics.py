@@ -121,7 +121,7 @@ class RequestMetrics:
             if status is None:
                 one.failed += 1
             else:
-                one.answers[status // 100] += 1
+                one.answers[min(status // 100, 5)] += 1  # some apps use codes up to 999
             one.buckets[bucket] += 1
             one.seconds += seconds
         latencies, slot = both[1].latencies, bisect_left(LATENCY_BOUNDS_S, seconds)

@@ -7,6 +7,7 @@ from ipaddress import ip_address
 from typing import Protocol
 
 import msgspec
+import structlog
 import trio
 
 from node.core.client_address import Origin, origin_of
@@ -43,6 +44,8 @@ from orca.model.units import Instant
 _CUT_OFF_GRACE_S = 5.0
 HTTPS_PORT = 443
 """The default HTTPS port, omitted from URLs."""
+
+_log = structlog.get_logger(__name__)
 
 
 class ProxyStats(msgspec.Struct, kw_only=True):
@@ -92,7 +95,9 @@ class Cancellable(Protocol):
 class ProxyState:
     """The shared state of one proxy. All methods are synchronous except `drain` and the `wait_*` methods."""
 
-    def __init__(self, clock: Clock, rng: Rng, limits: ProxyLimits, trusted: Sequence[Network]) -> None:
+    def __init__(  # noqa: PLR0915 - one for each part of the state
+        self, clock: Clock, rng: Rng, limits: ProxyLimits, trusted: Sequence[Network]
+    ) -> None:
         self.clock = clock
         self.rng = rng
         self.limits = limits
@@ -106,6 +111,7 @@ class ProxyState:
         self._holding: set[ServiceId] = set()
         self._budget = RetryBudget()
         self._unsent_retries = 0
+        self._next_report_at: dict[ServiceId | None, float] = {}
         self.certificates = build_certificate_table(())
         self.https_port: int | None = None
         """The TLS port, or None if TLS is not served."""
@@ -358,6 +364,13 @@ class ProxyState:
         self.counters.upstream_errors += 1
         self._failed(allocation, has_refused=has_refused)
 
+    def report_invalid_response(self, service: ServiceId | None, defect: str) -> None:
+        """Log why a response was rejected, at most once a minute for each service. The app's own log shows no error."""
+        now = self.clock.now()
+        if now >= self._next_report_at.get(service, now):
+            self._next_report_at[service] = now + 60
+            _log.warning("rejected an invalid response", service=service, reason=defect)
+
     def _failed(self, allocation: AllocationId, *, has_refused: bool = False) -> None:
         longest_s = BREAK_S_MAX if allocation in self._guarded else EJECT_S_MAX
         self.outliers.failed(allocation, self.clock.now(), has_refused=has_refused, out_s_max=longest_s)
@@ -440,7 +453,7 @@ class ProxyState:
             self.metrics.add_failing_path(route.service, route.name, target)
         elif allocation in self.outliers.failing:
             self.record_recovery(route.service, allocation)
-        self.counters.responses[status // 100] += 1
+        self.counters.responses[min(status // 100, 5)] += 1
         self.metrics.add(route.service, route.name, status, seconds)
         if status < 500:
             self.metrics.add_path(route.service, method, target, status)

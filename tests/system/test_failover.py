@@ -353,6 +353,29 @@ def test_file_that_outlasts_the_hold_timeout_fails_neither_its_request_nor_anoth
     wait_for(lambda: hashlib.sha256(video).hexdigest() in digests_on_standbys(), "a standby has the whole file")
 
 
+def test_files_outside_the_volumes_are_named_before_a_move_until_they_are_called_disposable(cluster):
+    files = FileStore(cluster, "files")
+    owner = files.deploy()
+    assert "outside its volumes" not in cluster.orca("status").out, "what it has in /tmp is no data"
+
+    def write_outside():
+        cluster.orca("exec", "files/app", "--", "sh", "-c", "mkdir -p /srv/orders; echo 1 >/srv/orders/1")
+        wait_for(lambda: "/srv/orders" in cluster.orca("status").out, "the status names the directory")
+
+    write_outside()
+    assert "/srv/orders" in cluster.operator.orca("doctor").out
+    assert "/srv/orders" in cluster.orca("drain", owner.name).err
+    cluster.orca("undrain", owner.name)
+
+    wait_for_protection(files)
+    wait_for(lambda: "/srv/orders" not in cluster.orca("status").out, "the new container has no such files")
+    write_outside()
+    containers = cluster.container_starts()
+    files.deploy(disposable=["/srv/orders"])
+    wait_for(lambda: "/srv/orders" not in cluster.orca("status").out, "the directory is silenced")
+    assert cluster.container_starts() == containers
+
+
 def test_down_with_volumes_leaves_no_volume_on_former_owners(cluster):
     files = FileStore(cluster, "files")
     standbys = [standby["node_name"] for standby in failover_view(files)["standbys"]]

@@ -1,13 +1,15 @@
 """The mount options of pools on real btrfs, without a cluster."""
 
+import contextlib
 import itertools
 import os
+import sqlite3
 import threading
 from types import SimpleNamespace
 
 import pytest
 
-from node.app_data.pool import btrfs
+from node.app_data.pool import btrfs, subvolumes
 from node.app_data.pool.file_system import PoolLocation
 from orca.errors import ConflictError
 from tests.system.test_failover_pool import SMALL, device, directory, run
@@ -51,6 +53,24 @@ async def test_snapshot_has_the_whole_file_that_was_renamed_without_a_sync(direc
     contents = [(pool.root / f"{number}/file").read_text() for number in range(60)]
     assert len(set(contents)) > 1
     assert [text[:20] for text in contents if not text.isdigit() or text != text[:8] * 1000] == []
+
+
+async def test_new_pool_holds_its_reserves_and_writes_little_for_a_row_and_its_snapshot(directory):
+    pool = await PoolLocation(directory / "pool", "", 0).open()
+    await pool.renew_reserves()
+    assert len(list(pool.root.glob("reserve-for-*"))) == 2
+    live = pool.root / "live"
+    subvolumes.create(live, None)
+
+    with contextlib.closing(sqlite3.connect(live / "db", isolation_level=None)) as database:
+        database.execute("create table rows (body text)")
+        for number in range(200):
+            if number == 100:
+                written_before = pool.written_bytes()
+            database.execute("insert into rows values (hex(randomblob(250)))")
+            subvolumes.create(pool.root / str(number), live, is_read_only=True)
+
+    assert (pool.written_bytes() - written_before) / 100 < 400_000
 
 
 @pytest.mark.parametrize("kind", ["file", "device"])

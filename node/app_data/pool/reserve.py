@@ -20,8 +20,8 @@ DATA_BYTES: Final = 4 * MIB
 METADATA_BYTES: Final = 12 * MIB
 """btrfs keeps metadata apart from data, and many small files can use up only that. A rename needs several MiB."""
 RENEWAL_S: Final = 60.0
-_ATTRIBUTE_BYTES: Final = 15_000
-"""An extended attribute of this size takes one block of metadata."""
+_ATTRIBUTE_BYTES: Final = 3700
+"""An extended attribute must fit into one block of metadata, and the smallest of those have 4 KiB."""
 
 _log = structlog.get_logger("orca.storage")
 

@@ -57,7 +57,8 @@ class Resolver:
         if not is_internal_name(name):
             return self._index.may_be_service(name)
         found = next(filter(None, map(self._index.find, queries_for(name, None))), None)
-        return found is not None and found.kind >= Kind.COMPOSE_REPLICA  # it may be the replica that it asks for
+        # It may be the replica that it asks for.
+        return found is not None and (found.kind >= Kind.COMPOSE_REPLICA or found.service.is_starting_here)
 
     @cached_property
     def _index(self) -> NameIndex:
@@ -89,7 +90,9 @@ def _addresses(found: Named, caller: Replica | None) -> list[str]:
     # Servers bind to their own name. A container's own address is valid for as long as it can cache it.
     own_address = "" if own is None else _own_address(own, found.network)
     if found.kind < Kind.COMPOSE_REPLICA:
-        is_alone = own is not None and own.container is not None and own.container.is_only_backend
+        # A service's only replica means itself, also before it is ready: MinIO looks for itself among its peers.
+        is_only_backend = own is not None and own.container is not None and own.container.is_only_backend
+        is_alone = service.size == 1 or is_only_backend
         return [own_address if is_alone and own_address else service.address]
     by_number = {one.number: one for one in reversed(service.replicas)}
     if own is not None:

@@ -48,6 +48,7 @@ class Service(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     compose_prefixes: tuple[str, ...] = ()
     replicas: tuple[Replica, ...] = ()
     is_placed_here: bool = False
+    is_starting_here: bool = False
     links: dict[str, str] = {}
     has_own_servers: bool = False
     is_isolated: bool = False

@@ -115,6 +115,7 @@ class SnapshotBuilder:
             compose_prefixes=tuple(name.lower().removesuffix("1") for name in replica_names(spec, 0)),
             replicas=replicas,
             is_placed_here=any(one.node == self._own for one in placed),
+            is_starting_here=any(one.service == record.id for one in self._starting),
             links={alias.lower(): target.lower() for alias, target in network_of(spec).links.items()},
             has_own_servers=bool(options_of(spec).dns),
             is_isolated=is_isolated(spec),

@@ -202,6 +202,7 @@ class AccessControl:
             (b"X-Forwarded-Host", head.host.encode("ascii")),
             (b"X-Forwarded-Uri", head.target.encode("ascii")),
             (b"X-Forwarded-For", client.encode("ascii")),
+            (b"X-Real-IP", client.encode("ascii")),
         ]
         headers = tuple((name.decode("ascii"), value.decode("latin-1")) for name, value in fields)
         try:

@@ -79,9 +79,13 @@ class UntilCloseReader:
 
 
 class ChunkedReader:
-    """A chunked body (RFC 9112 §7.1), with strict CRLF line endings and validated trailers."""
+    """A chunked body (RFC 9112 §7.1), with strict CRLF line endings and validated trailers.
 
-    def __init__(self) -> None:
+    Some servers pad the size of a chunk with spaces, which is allowed if this `is_response`.
+    """
+
+    def __init__(self, *, is_response: bool = False) -> None:
+        self._is_response = is_response
         self._left = 0
         self._is_at_crlf = False
         self._trailer_bytes = -1
@@ -125,7 +129,7 @@ class ChunkedReader:
         line = _take_line(buffer, _CHUNK_LINE_MAX)
         if line is None:
             return False
-        match = _CHUNK_LINE.fullmatch(line)
+        match = _CHUNK_LINE.fullmatch(line.rstrip(b" \t") if self._is_response else line)
         if match is None:
             raise BadBodyError("malformed chunk size or extension")
         self._left = int(match[1], 16)
@@ -164,11 +168,11 @@ def _take_line(buffer: bytearray, bytes_max: int) -> bytes | None:
     return line[:-2]
 
 
-def make_reader(framing: Framing, length: int) -> BodyReader:
+def make_reader(framing: Framing, length: int, *, is_response: bool = False) -> BodyReader:
     """Return the reader for `framing`."""
     match framing:
         case Framing.CHUNKED:
-            return ChunkedReader()
+            return ChunkedReader(is_response=is_response)
         case Framing.UNTIL_CLOSE:
             return UntilCloseReader()
         case Framing.NONE | Framing.LENGTH:

@@ -1,7 +1,7 @@
 """Strict HTTP/1.1 head parser that runs before h11. No I/O.
 
 Rejects any head that two parsers could read differently (RFC 9112 §2.2, §3, §5, §6.3, §11.2). `header_forwarding_rules`
-decides what is forwarded. Only a response may have bare line feeds or folded lines, which `tidy_response_head` removes.
+decides what is forwarded. `head_repair` gives some heads that are rejected here a second chance.
 """
 
 import enum
@@ -18,15 +18,14 @@ Field: TypeAlias = tuple[bytes, bytes]
 
 _FORBIDDEN: Final = re.compile(rb"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f]|(?<!\r)\n|\r(?=[^\n])")
 """Control bytes, bare LF and bare CR (a CR at the very end may still be followed by LF)."""
-_FORBIDDEN_IN_RESPONSE: Final = re.compile(rb"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f]|\r(?=[^\n])")
+_FORBIDDEN_IN_RESPONSE: Final = re.compile(rb"\x00|\r(?=[^\n])")
 RESPONSE_HEAD_END: Final = re.compile(rb"\n\r?\n")
-_UNTIDY: Final = re.compile(rb"(?<!\r)\n|\n[ \t]")
 _REQUEST_LINE: Final = re.compile(rb"([A-Z][A-Z_-]{0,31}) ([\x21-\x7e]+) HTTP/([0-9])\.([0-9])")
 _STATUS_LINE: Final = re.compile(rb"HTTP/([0-9])\.([0-9]) ([0-9]{3})(?: ([\t\x20-\x7e\x80-\xff]*))?")
-_TOKEN: Final = re.compile(rb"[!#$%&'*+.^_`|~0-9A-Za-z-]+")
+TOKEN: Final = re.compile(rb"[!#$%&'*+.^_`|~0-9A-Za-z-]+")
 _VALUE_BAD: Final = re.compile(rb"[^\t\x20-\x7e\x80-\xff]")
 _LENGTH: Final = re.compile(rb"[0-9]{1,18}")
-_NAME: Final = re.compile(rb"[A-Za-z0-9]([A-Za-z0-9._-]{0,252})")
+_NAME: Final = re.compile(rb"[A-Za-z0-9_]([A-Za-z0-9._-]{0,252})")
 _BRACKETED: Final = re.compile(rb"\[([0-9A-Fa-f:.]{2,45})\]")
 _ABSOLUTE: Final = re.compile(rb"[Hh][Tt][Tt][Pp][Ss]?://([^/?]+)(.*)")
 _PUNCTUATION: Final = re.compile(rb"[^a-z0-9]")
@@ -149,32 +148,11 @@ class ResponseScanner(HeadScanner):
         found = RESPONSE_HEAD_END.search(buffer, start)
         stop = len(buffer) if found is None else found.end()
         if _FORBIDDEN_IN_RESPONSE.search(buffer, start, stop):
-            raise BadHeadError("The headers contain a control byte or a bare CR.")
+            raise BadHeadError("The headers contain a NUL byte or a bare CR.")
         self._seen = len(buffer)
         if stop > self._bytes_max:
             raise BadHeadError("The status line or headers are too long.", 431)
         return 0 if found is None else stop
-
-
-def tidy_response_head(raw: bytes) -> bytes:
-    """Return the head that a `ResponseScanner` found, with CRLF and without folded lines. Raises BadHeadError."""
-    if not _UNTIDY.search(raw):
-        return raw
-    status_line, *rest = raw.splitlines()[:-1]
-    lines: list[bytes] = []
-    for line in rest:
-        if not line.startswith((b" ", b"\t")):
-            lines.append(line)
-        elif lines and normalize_header_name(lines[-1].partition(b":")[0]) not in FRAMING_FIELDS:
-            lines[-1] += b" " + line.strip(b" \t")
-        else:
-            raise BadHeadError("The status line or a framing header is folded.")
-
-    # A line feed may have come from a visitor's input. What follows it must never pass for the next response.
-    is_final = not status_line.partition(b" ")[2].startswith(b"1")
-    if is_final:
-        lines.append(b"Connection: close")
-    return b"\r\n".join((status_line, *lines, b"", b""))
 
 
 def parse_request_head(raw: bytes, lines_max: int = 100, target_bytes_max: int = 8192) -> RequestHead:
@@ -214,7 +192,7 @@ def parse_request_head(raw: bytes, lines_max: int = 100, target_bytes_max: int =
     )
 
 
-def parse_response_head(raw: bytes, method: bytes, lines_max: int = 200) -> ResponseHead:
+def parse_response_head(raw: bytes, method: bytes, lines_max: int = 2000) -> ResponseHead:
     """Parse the head in `raw` as the response to a `method` request.
 
     Raises BadHeadError if it is malformed or ambiguous.
@@ -224,8 +202,8 @@ def parse_response_head(raw: bytes, method: bytes, lines_max: int = 200) -> Resp
     if match is None or match[1] != b"1" or match[2] not in (b"0", b"1"):
         raise BadHeadError("The status line is not HTTP/1.1 SP CODE SP REASON.")
     status = int(match[3])
-    if not 100 <= status <= 599:
-        raise BadHeadError("The status code is not between 100 and 599.")
+    if status < 100:
+        raise BadHeadError("The status code is below 100.")
     fields = _parse_fields(lines[1:], lines_max)
     framing, length = _response_framing(fields, status, method, is_old=match[2] == b"0")
     return ResponseHead(
@@ -269,7 +247,7 @@ def parse_field(line: bytes) -> Field:
     if line[:1] in (b" ", b"\t"):
         raise BadHeadError("Header line folding is not allowed.")
     name, colon, value = line.partition(b":")
-    if not colon or not _TOKEN.fullmatch(name):
+    if not colon or not TOKEN.fullmatch(name):
         raise BadHeadError("A header line is not NAME: VALUE.")
     if _VALUE_BAD.search(value):
         raise BadHeadError("A header value contains a forbidden byte.")
@@ -290,7 +268,7 @@ def _listed(fields: tuple[Field, ...]) -> tuple[bytes, ...]:
     for value in _values(fields, b"connection"):
         for part in value.split(b","):
             token = part.strip(b" \t").lower()
-            if token and not _TOKEN.fullmatch(token):
+            if token and not TOKEN.fullmatch(token):
                 raise BadHeadError("The Connection header is not a list of names.")
             if token in _UNLISTABLE:
                 raise BadHeadError("The Connection header lists a header that must not be removed.")
@@ -319,7 +297,7 @@ def _is_chunked(fields: tuple[Field, ...], *, is_old: bool) -> bool:
     codings = [coding.strip(b" \t").lower() for coding in values[0].split(b",")]
     if codings == [b"chunked"]:
         return True
-    is_plausible = codings[-1] == b"chunked" and all(_TOKEN.fullmatch(coding) for coding in codings)
+    is_plausible = codings[-1] == b"chunked" and all(TOKEN.fullmatch(coding) for coding in codings)
     if is_plausible and codings.count(b"chunked") == 1 and b"identity" not in codings:
         raise BadHeadError("Only the chunked transfer coding is supported.", 501)
     raise BadHeadError("Transfer-Encoding is not chunked.")

@@ -26,7 +26,7 @@ STREAMS_MAX: Final = 100
 WINDOW_BYTES: Final = 256 * 1024
 """Per-stream window: the body bytes a client may send before the replica reads them."""
 CONNECTION_WINDOW_BYTES: Final = 4 * WINDOW_BYTES
-FIELDS_BYTES_MAX: Final = 32 * 1024
+FIELDS_BYTES_MAX: Final = 64 * 1024
 _STEP_BYTES: Final = 16 * 1024
 """Frames are parsed in steps of this size, yielding to other tasks in between."""
 _INNER_KEPT: Final = 8

@@ -282,7 +282,7 @@ class FastExchange:
         self._answer = b""
         self._state, self._since = _RELAYING, self._tools.reactor.now
         if head.framing is Framing.CHUNKED:
-            self._chunks = ChunkedReader()
+            self._chunks = ChunkedReader(is_response=True)
             self._output = b"\r\n".join(lines)
             self._relay(body)
         else:

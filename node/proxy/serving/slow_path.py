@@ -9,6 +9,7 @@ from node.core.trace_spans import ActiveSpan, Attributes
 from node.proxy.access_log_format import CLIENT_LEFT, AccessRecord
 from node.proxy.errors import BadHeadError, ClientGoneError, RejectedRequestError, UpstreamLostError
 from node.proxy.http1.error_pages import rejection_response
+from node.proxy.http1.head_repair import repair_request_head
 from node.proxy.http1.header_forwarding_rules import sane_request_id
 from node.proxy.http1.header_parser import HeadScanner, RequestHead, parse_request_head
 from node.proxy.published_web_ports import HEAD_BYTES_MAX, parse_leniently
@@ -119,11 +120,14 @@ class ClientConnection:
                 self._traffic.record_proxy_error(exchange.route, exchange.waited_s, head.target)
             return await self._reject(judge, error, head, request_id)
         except UpstreamLostError as error:
+            if error.defect:
+                self._traffic.report_invalid_response(exchange.service, error.defect)
             if exchange.has_responded:
                 raise
             status = 504 if error.is_timeout else 502
             self._traffic.record_proxy_error(exchange.route, exchange.waited_s, head.target)
-            page = RejectedRequestError(status, may_keep_alive=exchange.is_request_read)
+            reason = f"The service sent an invalid response. {error.defect}" if error.defect else ""
+            page = RejectedRequestError(status, reason, may_keep_alive=exchange.is_request_read)
             return await self._reject(judge, page, head, request_id)
         except ClientGoneError:
             if exchange.route is not None and not exchange.has_responded:
@@ -213,7 +217,10 @@ class ClientConnection:
                 head, acceptable = parse_leniently(raw)
                 if self._traffic.is_lenient(head):
                     return head, acceptable
-            raise
+            repaired = repair_request_head(raw)
+            if repaired == raw or len(repaired) > limits.head_bytes_max:
+                raise
+        return parse_request_head(repaired, limits.head_lines_max, limits.target_bytes_max), repaired
 
     async def _reject(
         self, judge: h11.Connection, refusal: RejectedRequestError, head: RequestHead | None, request_id: bytes

@@ -13,6 +13,7 @@ from node.proxy.byte_relay import run_tunnel
 from node.proxy.errors import BadBodyError, BadHeadError, ClientGoneError, RejectedRequestError, UpstreamLostError
 from node.proxy.http1.body_framing import BodyReader, encode_chunk, last_chunk, make_reader
 from node.proxy.http1.compression import Gzip, accepts_gzip, compressed_fields, is_compressible
+from node.proxy.http1.head_repair import repair_response_head
 from node.proxy.http1.header_forwarding_rules import (
     is_replayable,
     is_requested_upgrade,
@@ -29,7 +30,6 @@ from node.proxy.http1.header_parser import (
     ResponseHead,
     ResponseScanner,
     parse_response_head,
-    tidy_response_head,
 )
 from node.proxy.output_gate import UploadPacer, read_ahead, unconfirmed
 from node.proxy.published_web_ports import ForGate, as_sent
@@ -494,26 +494,30 @@ class Exchange:
         """Read the final head or a 101, relaying interim ones. With `stop_at_continue`, return None on a 100."""
         for _ in range(self._limits.interim_max):
             try:
-                raw = tidy_response_head(await wire.read_head(ResponseScanner(self._limits.head_bytes_max)))
-                answer = parse_response_head(raw, self._head.method)
+                raw = await wire.read_head(ResponseScanner(self._limits.response_head_bytes_max))
+                try:
+                    answer = parse_response_head(raw, self._head.method)
+                except BadHeadError:
+                    raw = repair_response_head(raw)
+                    answer = parse_response_head(raw, self._head.method)
                 pilot.receive_data(raw)
                 pilot.next_event()
             except BadHeadError as error:
-                raise UpstreamLostError(f"malformed upstream response: {error.reason}") from error
+                raise _invalid_response(error.reason) from error
             except h11.RemoteProtocolError as error:
-                raise UpstreamLostError(f"malformed upstream response: {error}") from error
+                raise _invalid_response("Its status or its headers do not fit the request.") from error
             except UpstreamLostError as error:
                 raise UpstreamLostError(
                     error.reason, is_timeout=error.is_timeout, is_silent=not wire.has_received
                 ) from error
             if answer.status == 101 and not is_requested_upgrade(answer, self._head):
-                raise UpstreamLostError("upstream switched to a protocol that was not requested")
+                raise _invalid_response("It switches to a protocol that was not requested.")
             if answer.status >= 200 or answer.status == 101:
                 return answer
             if answer.status == 100 and stop_at_continue:
                 return None
             await self._pass_interim(answer)
-        raise UpstreamLostError("upstream sent too many interim responses")
+        raise _invalid_response("It has too many interim responses.")
 
     async def _pass_interim(self, answer: ResponseHead) -> None:
         if answer.status != 100 and self._head.minor == 1:
@@ -534,7 +538,7 @@ class Exchange:
                 await self._confirm()
             await self._switch_protocols(wire, answer)
             return False
-        body = make_reader(answer.framing, answer.length)
+        body = make_reader(answer.framing, answer.length, is_response=True)
         if is_held:
             await self._relay_held(wire, answer, body)
             if self._withheld is None:
@@ -653,7 +657,7 @@ class Exchange:
                     if not await wire.fill(self._stall_timeout_s):
                         body.on_end_of_stream()
             except BadBodyError as error:
-                raise UpstreamLostError(f"truncated upstream response: {error}") from error
+                raise _invalid_response(f"Its body is invalid: {error}.") from error
             encoded = self._encode(answer, body, piece)
             pending += encoded
             if body.is_over:
@@ -673,3 +677,7 @@ class Exchange:
             return piece
         end = last_chunk(body.trailers if self._head.accepts_trailers else []) if body.is_over else b""
         return (encode_chunk(piece) if piece else b"") + end
+
+
+def _invalid_response(defect: str) -> UpstreamLostError:
+    return UpstreamLostError(f"invalid upstream response: {defect}", defect=defect)

@@ -20,7 +20,7 @@ CLAIMED = (RouteSpec(domain="claimed.example"),)
 SHARED = {"shared_http": RelayedPort(listen=80, port=80), "shared_tls": RelayedPort(listen=443, port=80)}
 UNUSUAL = {
     "long target": (b"GET /" + b"a" * 60_000, b""),
-    "raw UTF-8": ("GET /größe?q=日本".encode(), b""),
+    "raw Latin-1": ("GET /größe?q=é".encode("latin-1"), b""),
     "dots": (b"GET /a/../b", b""),
     "backslash and fragment": (b"GET /a\\b#c", b""),
     "trace": (b"TRACE /", b""),

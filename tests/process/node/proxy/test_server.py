@@ -207,11 +207,11 @@ async def test_truncated_response_is_never_ended_cleanly(answer: bytes, version:
         b"HTTP/1.1 200 OK\r\n X: a\r\n\r\n",
         b"HTTP/1.1 200 OK\r\nX: a\x00\r\n\r\n",
         b"HTTP/1.1 99 Odd\r\n\r\n",
-        b"HTTP/1.1 600 Odd\r\n\r\n",
+        b"HTTP/1.1 1000 Odd\r\n\r\n",
         b"HTTP/2 200 OK\r\n\r\n",
         b"HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n",
         b"HTTP/1.1 103 Early Hints\r\n\r\n" * 40,
-        b"HTTP/1.1 200 OK\r\nX: " + b"a" * 70000 + b"\r\n\r\n",
+        b"HTTP/1.1 200 OK\r\nX: " + b"a" * 130_000 + b"\r\n\r\n",
         b"",
     ],
 )

@@ -56,7 +56,7 @@ REFUSED: dict[str, tuple[bytes, int]] = {
     "a target that is no path": (b"GET admin HTTP/1.1\r\n" + H + b"\r\n", 400),
     "a fragment": (b"GET /a#b HTTP/1.1\r\n" + H + b"\r\n", 400),
     "a backslash in the path": (b"GET /a\\..\\b HTTP/1.1\r\n" + H + b"\r\n", 400),
-    "bytes beyond ASCII in the target": (b"GET /\xc3\xa9 HTTP/1.1\r\n" + H + b"\r\n", 400),
+    "bytes in the target that are not UTF-8": (b"GET /\xe9 HTTP/1.1\r\n" + H + b"\r\n", 400),
     "a target of another scheme": (b"GET ftp://a.org/ HTTP/1.1\r\n" + H + b"\r\n", 400),
     "user information in the target": (b"GET http://u:p@a.org/ HTTP/1.1\r\n" + H + b"\r\n", 400),
     "an asterisk for GET": (b"GET * HTTP/1.1\r\n" + H + b"\r\n", 400),
@@ -123,9 +123,9 @@ REFUSED: dict[str, tuple[bytes, int]] = {
     "Connection names the host": (b"GET / HTTP/1.1\r\n" + H + b"Connection: close, Host\r\n\r\n", 400),
     "an unknown expectation": (b"POST / HTTP/1.1\r\n" + H + b"Expect: 200-ok\r\nContent-Length: 1\r\n\r\n", 417),
     # Sizes
-    "a long target": (b"GET /" + b"a" * 9000 + b" HTTP/1.1\r\n" + H + b"\r\n", 414),
-    "an endless request line": (b"GET /" + b"a" * 40000, 414),
-    "a large head": (b"GET / HTTP/1.1\r\n" + H + b"X: " + b"a" * 40000 + b"\r\n\r\n", 431),
+    "a long target": (b"GET /" + b"a" * 33_000 + b" HTTP/1.1\r\n" + H + b"\r\n", 414),
+    "an endless request line": (b"GET /" + b"a" * 70000, 414),
+    "a large head": (b"GET / HTTP/1.1\r\n" + H + b"X: " + b"a" * 70000 + b"\r\n\r\n", 431),
     "many fields": (b"GET / HTTP/1.1\r\n" + H + b"X: a\r\n" * 101 + b"\r\n", 431),
 }
 
@@ -195,6 +195,8 @@ ACCEPTED: dict[str, tuple[bytes, bytes, bytes]] = {
     "an empty line first": (b"\r\nGET / HTTP/1.1\r\n" + H + b"\r\n", b"GET / HTTP/1.1", b""),
     "an absolute target": (b"GET http://A.org:80/x HTTP/1.1\r\nHost: b.org\r\n\r\n", b"GET /x HTTP/1.1", b""),
     "an absolute target without a path": (b"GET http://a.org?x HTTP/1.1\r\n" + H + b"\r\n", b"GET /?x HTTP/1.1", b""),
+    "UTF-8 in the target": (b"GET /\xc3\xa9 HTTP/1.1\r\n" + H + b"\r\n", b"GET /%C3%A9 HTTP/1.1", b""),
+    "a script's method in lower case": (b"patch / HTTP/1.1\r\n" + H + b"\r\n", b"PATCH / HTTP/1.1", b""),
     "an asterisk": (b"OPTIONS * HTTP/1.1\r\n" + H + b"\r\n", b"OPTIONS * HTTP/1.1", b""),
     "an IPv6 host": (b"GET / HTTP/1.1\r\nHost: [::1]:80\r\n\r\n", b"GET / HTTP/1.1", b""),
     "a length": (b"POST / HTTP/1.1\r\n" + H + b"content-length: 5\r\n\r\nhello", b"POST / HTTP/1.1", b"hello"),

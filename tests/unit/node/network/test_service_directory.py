@@ -247,3 +247,18 @@ def test_new_daemon_keeps_the_remote_replicas_and_mapped_addresses_that_the_kern
     seen.directory = Directory(HERE, 0, lambda: seen.world.state, seen.believed, random.Random(1))
     seen.directory.inherit(inherited)
     assert seen.table() == before
+
+
+def test_replica_that_waits_for_its_peers_gets_connections_after_a_while() -> None:
+    seen = Seen(make_spec(replicas=2))
+    started_ms = WallMs(100_000)
+    for status in seen.world.statuses.values():
+        seen.believed.put_status(
+            msgspec.structs.replace(status, is_ready=False, started_at_ms=started_ms, ready_since_ms=None)
+        )
+    assert not any(route.local for route in seen.table(started_ms + 19_000).services)
+    assert [len(route.local) for route in seen.table(started_ms + 20_000).services] == [1]
+
+    for status in list(seen.believed.statuses.values()):
+        seen.believed.put_status(msgspec.structs.replace(status, ready_since_ms=WallMs(started_ms + 1)))
+    assert not any(route.local for route in seen.table(started_ms + 60_000).services), "it has failed since"

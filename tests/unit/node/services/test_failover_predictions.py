@@ -4,12 +4,14 @@ import pytest
 from msgspec.structs import replace
 
 from consensus.scheduler.forecast import Forecast
+from consensus.state.restore_records import ServiceGoal
 from consensus.state.volume_queries import describe_losses
 from node.app_data.outage_recovery import recovery_advice
 from node.services.deploy_warnings import protection_warnings
 from node.services.failover_preview import failover_plans
 from node.services.placement_preview import with_placements
 from node.services.request_to_command import plan_services, put_command
+from node.services.restores.plan_review import review_goals
 from node.services.views import with_pool_reports_of
 from orca.model.core_api_view import DeployRequest, NodeView
 from orca.model.failover import FailoverSpec
@@ -149,3 +151,27 @@ def test_missing_data_of_a_project_with_a_history_names_the_restore():
     service = world.state.services["shop/web"]
     assert "`orca restore shop --at TIME`" in describe_losses(world.state, service.spec)
     assert "`orca restore shop --at TIME`" in recovery_advice(world.state, service, world.observed.nodes)
+
+
+@pytest.mark.parametrize(
+    ("image", "advice"),
+    [
+        ("docker.io/library/eclipse-mosquitto:2", "`autosave_interval 1`"),
+        ("mirror.example:5000/mongo@sha256:" + "0" * 64, "`journal=true`"),
+        ("nodered/node-red", "outside its volumes"),
+        ("example/mongo-express:1", "-p shop-check --data-from shop"),
+    ],
+)
+def test_first_deploy_with_failover_says_what_is_kept_and_later_ones_do_not(image, advice):
+    spec = app(image=image)
+    before = FailoverWorld.running(app(failover=None), schema=5)
+    (note,) = protection_warnings(before.state, [spec])
+    assert advice in note
+    assert list(protection_warnings(FailoverWorld.running(spec, schema=5).state, [spec])) == []
+
+
+def test_restore_of_an_app_that_saves_late_warns():
+    for image, count in (("eclipse-mosquitto:2", 1), ("web:1", 0)):
+        state = FailoverWorld.running(app(image=image), schema=5).state
+        warnings = list(review_goals(state, {"shop/web": ServiceGoal(revision=1, is_running=True)}, []))
+        assert ["autosave_interval" in warning for warning in warnings] == [True] * count

@@ -176,3 +176,18 @@ def test_restarted_daemon_answers_from_the_snapshot_until_it_has_fresh_state():
 def test_compose_name_of_a_single_replica_survives_redeploys():
     seen = Names(make_spec())
     assert seen.search("default-web-1") == seen.service("default/web")
+
+
+def test_only_replica_finds_itself_by_the_service_name_before_it_is_ready():
+    seen = Names(make_spec(aliases=("store1",)), make_spec("db"))
+    (replica,) = (one for one in (*seen.replicas(), *seen.replicas("default/db")) if one.node == HERE)
+    name, own = replica.service.partition("/")[2], seen.address(replica.id)
+    seen.report(replica, phase=Phase.STARTING, is_ready=False, address="")
+
+    seen.attachments = dict
+    full_name = f"{name}.{search_domain('default', 'default')}"
+    assert Resolver(seen.builder.current()).needs_caller(full_name, own), "its first query may precede its address"
+    del seen.attachments
+
+    assert seen.search(name, client=own) == seen.resolve(name, own) == [own]
+    assert seen.search(name) == seen.service(replica.service)

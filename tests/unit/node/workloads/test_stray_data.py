@@ -1,0 +1,73 @@
+"""Which files outside the volumes count as data, and who is told about them."""
+
+import pytest
+from msgspec.structs import replace
+
+from consensus.scheduler.forecast import Forecast
+from consensus.verdict.views import views_with_protection
+from node.app_data.endpoints.switchover import switchover_plan
+from node.monitoring.doctor.project_checks import stray_data_findings
+from node.runtime.docker.container.own_files import OwnFile
+from node.workloads.stray_data import stray_directories
+from orca.model.allocation import AllocationStatus
+from orca.model.postgres import SwitchoverRequest
+from tests.support.consensus.scheduler.failover_world import FailoverWorld
+from tests.unit.node.services.test_node_loss import about, predict
+
+STARTED_MS, READY_MS, LATER_MS = 1_000_000, 1_008_000, 1_009_000
+STATUS = AllocationStatus(
+    allocation="a", service="shop/web", node="n", revision=1, started_at_ms=STARTED_MS, ready_since_ms=READY_MS
+)
+
+
+def found(*paths, at_ms=LATER_MS, size_bytes=1, status=STATUS, disposable=()):
+    return stray_directories([OwnFile(path, size_bytes, at_ms) for path in paths], status, disposable)
+
+
+@pytest.mark.parametrize(
+    ("paths", "directories"),
+    [
+        (["/srv/orders/1", "/srv/orders/2"], ("/srv/orders",)),
+        (["/app/uploads/2026/12/a.png", "/app/uploads/2027/01/b.png"], ("/app/uploads",)),
+        (["/var/lib/wiki/db", "/var/lib/mail/queue"], ("/var/lib/mail", "/var/lib/wiki")),
+        (["/app/catalog/blog.db"], ("/app/catalog",)),
+        (["/data.db"], ("/data.db",)),
+        (["/srv/\udcff/a"], ("/srv/?",)),
+        (["/tmp/upload", "/run/app/state", "/var/log/app/a", "/root/.cache/a", "/app/__pycache__/a.pyc"], ()),
+        (["/app/server.log", "/app/server.pid", "/root/.bash_history", "/app/storage/framework/cache/a"], ()),
+    ],
+)
+def test_data_is_named_by_its_directory_and_caches_and_logs_are_not(paths, directories):
+    assert found(*paths) == directories
+
+
+def test_what_a_start_writes_is_not_data_but_what_an_earlier_run_wrote_is():
+    assert found("/etc/app/generated.conf", at_ms=READY_MS) == ()
+    assert found("/app/db", at_ms=STARTED_MS - 60_000) == ("/app",)
+
+
+def test_restart_of_the_daemon_does_not_hide_data():
+    adopted = replace(STATUS, ready_since_ms=STARTED_MS + 86_400_000)
+    assert found("/app/db", at_ms=STARTED_MS + 3_600_000, status=adopted) == ("/app",)
+
+
+def test_empty_and_disposable_files_are_not_data():
+    assert found("/app/ready", size_bytes=0) == ()
+    assert found("/app/thumbs/a", "/app/thumbs2/a", disposable=["/app/thumbs/"]) == ("/app/thumbs2",)
+
+
+def test_status_doctor_and_a_switchover_name_the_directory():
+    world = FailoverWorld.running(schema=5)
+    assert list(stray_data_findings(world.state, world.statuses)) == []
+    (status,) = world.statuses.values()
+    world.statuses[status.allocation] = replace(status, stray_directories=("/srv/orders",))
+    situation = Forecast(world.state, world.observed, world.at_ms).situation()
+
+    (view,) = views_with_protection(situation)
+    (finding,) = stray_data_findings(world.state, world.statuses)
+    (warning,) = switchover_plan(situation, "shop", SwitchoverRequest()).text.warnings
+    (forecast,) = about(predict(world, view.owner), "data").values()
+
+    assert view.protection.label == "partly protected"
+    for text in (*view.notices, *view.losses_of_a_move, finding.message, warning, forecast.message):
+        assert "outside its volumes, in /srv/orders" in text
