@@ -4,6 +4,7 @@ from consensus.state.cluster import ClusterState
 from consensus.state.following_records import NewImage, TagRecord
 from consensus.state.records import ServiceRecord
 from consensus.state.releases import services_of
+from consensus.state.schema_gates import SchemaGate
 from consensus.state.sso_users import token_of
 from consensus.state.traffic_claims import granted_projects
 from orca.model.ids import ProjectName, ServiceId, WebhookId
@@ -13,15 +14,21 @@ from orca.model.spec import ContainerImage, PullPolicy, ServiceSpec
 from orca.model.units import WallMs
 
 
-def why_not_followed(record: ServiceRecord) -> str:
+def why_not_followed(state: ClusterState, record: ServiceRecord) -> str:
     """Return why the image of a service is not followed; empty if it is."""
     source = record.spec.source
     if record.spec.updates is None:
         return "the service opts out"
     if not isinstance(source, ContainerImage):
         return "a Wasm module has no tag"
-    if pin_of(record.spec).is_local or source.pull is PullPolicy.NEVER:
-        return "the image was built or loaded here"
+    if source.pull is PullPolicy.NEVER:
+        return "its pull policy is `never`"
+    if pin_of(record.spec).is_local:
+        if source.origin is None or source.origin.source:
+            return "the image was built here"
+        # Any other image may have been pulled, from a registry that could not confirm it at the time.
+        if state.schema < SchemaGate.FAILED_CHECKS:
+            return "its registry has not confirmed the image; Orca asks again once every node is upgraded"
     if parse_reference(source.image).digest:
         return "the image is named by its digest"
     if not source.digest:
@@ -31,7 +38,7 @@ def why_not_followed(record: ServiceRecord) -> str:
 
 def followed_specs(state: ClusterState, project: ProjectName) -> list[ServiceSpec]:
     """Return the services of `project` whose images are followed."""
-    return [record.spec for record in services_of(state, project) if not why_not_followed(record)]
+    return [record.spec for record in services_of(state, project) if not why_not_followed(state, record)]
 
 
 def current_tag(state: ClusterState, spec: ServiceSpec) -> TagRecord | None:

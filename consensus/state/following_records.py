@@ -14,6 +14,8 @@ class NewImage(Record, frozen=True, kw_only=True):
     pin: ImagePin
     seen_at_ms: WallMs
     behind_since_ms: WallMs
+    running_version: str = ""
+    """The version of the image that it would replace, if both have one. Since schema 7."""
 
 
 NewImages = dict[ServiceId, NewImage]
@@ -32,6 +34,10 @@ class TagRecord(Record, frozen=True, kw_only=True):
     latest: ImagePin | None = None
     """What the tag refers to. It may differ from `running` only for a platform that the cluster lacks."""
     new: NewImage | None = None
+
+    failures: int = 0
+    """How many checks in a row have failed, and from when that is worth a notice. Since schema 7."""
+    failing_at_ms: WallMs | None = None
 
 
 class RefusedImage(Record, frozen=True, kw_only=True):

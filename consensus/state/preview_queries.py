@@ -8,6 +8,7 @@ from consensus.state.backup_queries import running_restore
 from consensus.state.cluster import ClusterState
 from consensus.state.commands.previews import PreviewEntry
 from consensus.state.preview_records import PreviewRecord
+from consensus.state.schema_gates import SchemaGate
 from consensus.state.traffic_claims import DomainIndex, held_specs, is_shared
 from consensus.state.transfer_records import Cleanup
 from orca.model.domains import ANY_DOMAIN, pattern_of
@@ -50,10 +51,12 @@ def preview_after(state: ClusterState, entry: PreviewEntry) -> PreviewRecord:
     """Return the record that `entry` leads to, unless it has a `preview_conflict`."""
     preview = state.project_copies.get(entry.project)
     if preview is None:
+        is_rehearsal = entry.source in state.updates and state.updates[entry.source].preview == entry.project
         preview = PreviewRecord(
             source=entry.source,
             earlier_secrets=tuple(secrets_in(state, entry.project)),
-            is_rehearsal=entry.source in state.updates and state.updates[entry.source].preview == entry.project,
+            is_rehearsal=is_rehearsal,
+            keeps_binds=is_rehearsal and state.schema >= SchemaGate.REHEARSED_BINDS,
         )
     if entry.sources is not None:
         data = {source.volume: source.at_ms for source in entry.sources}

@@ -30,3 +30,5 @@ class PreviewRecord(Record, frozen=True, kw_only=True):
     budget_bytes: int | None = None
     is_rehearsal: bool = False
     """Whether an update has started it. Since schema 6."""
+    keeps_binds: bool = False
+    """Whether it may read the files of the host that its source only reads, as a rehearsal does since schema 7."""

@@ -1,9 +1,10 @@
-"""Confine the spec of a service to its preview: it gets nothing that the source or the host has too.
+"""Confine the spec of a service to its preview: it can change nothing that the source or the host has too.
 
 `apply` accepts only specs that `confined` leaves as they are, so these rules are part of the state schema. A preview
 can only be allowed more, and so every revision that it could return to is confined as well.
 """
 
+import re
 from collections.abc import Mapping
 from typing import Final
 
@@ -19,14 +20,17 @@ from orca.model.mount_options import MountOptions
 from orca.model.network_options import NetworkAttachment, NetworkDefinition
 from orca.model.preview import Allowance
 from orca.model.spec import MountKind, MountSpec, PortSpec, RouteSpec, ServiceSpec, WasmModule
+from orca.model.storage import is_system_path
 
 _HISTORY: Final = FailoverSpec(standbys=0)
+_LIVE_PATH: Final = re.compile(r"/|.*\.sock(et)?|/(dev|proc|sys|tmp/\.X11-unix|(var/)?run(?!/media/|/secrets/))(/.*)?")
+"""These lead to running programs or to devices, even through a read-only mount."""
 
 
 def confined(spec: ServiceSpec, preview: PreviewRecord, volume_names: Mapping[str, str] | None = None) -> ServiceSpec:
-    """Return `spec` as it runs in `preview`. A bind becomes the volume that `volume_names` names for it, or goes."""
+    """Return `spec` as it runs in `preview`. A bind becomes the volume that `volume_names` names for it, if any."""
     is_open = Allowance.OUTGOING in preview.allows
-    mounts = (_own_mount(mount, volume_names or {}) for mount in spec.mounts)
+    mounts = (_own_mount(mount, preview, volume_names or {}) for mount in spec.mounts)
     spec = replace(
         _with_own_addresses(spec),
         mounts=tuple(filter(None, mounts)),
@@ -65,18 +69,29 @@ def _with_own_addresses(spec: ServiceSpec) -> ServiceSpec:
     return replace(spec, routes=tuple(routes.values()), ingress=ingress, ports=tuple(ports))
 
 
-def _own_mount(mount: MountSpec, volume_names: Mapping[str, str]) -> MountSpec | None:
+def _own_mount(mount: MountSpec, preview: PreviewRecord, volume_names: Mapping[str, str]) -> MountSpec | None:
     if mount.kind is MountKind.TMPFS or mount.content is not None:
         return mount
     if mount.kind is MountKind.VOLUME:
         no_copy = mount.options is not None and mount.options.no_copy
         return replace(mount, shared=False, options=MountOptions(no_copy=no_copy).or_none())
     if (name := volume_names.get(mount.source)) is None:
-        return None
+        return _read_only_bind(mount) if preview.keeps_binds else None
     options = MountOptions(no_copy=True)  # as with a bind, the image's files stay hidden
     return MountSpec(
         target=mount.target, source=name, read_only=mount.read_only, is_data=mount.is_data, options=options
     )
+
+
+def _read_only_bind(mount: MountSpec) -> MountSpec | None:
+    """Return the bind by which a rehearsal reads the same files of the host; None if they are not just to be read."""
+    # `/etc/localtime` is often mounted without `:ro`.
+    if _LIVE_PATH.fullmatch(mount.source) or not (mount.read_only or is_system_path(mount.source)):
+        return None
+
+    # The files are not the preview's data, so it never creates, moves or deletes them. Nor does it relabel them.
+    must_exist = mount.must_exist or mount.is_data
+    return replace(mount, read_only=True, is_data=False, must_exist=must_exist, options=None)
 
 
 def _without_host_access(spec: ServiceSpec, *, is_open: bool) -> ServiceSpec:

@@ -33,6 +33,7 @@ from orca.model.failover import DEFAULT_SNAPSHOT_EVERY_S
 from orca.model.ids import NodeId
 from orca.model.image_pin import pin_of
 from orca.model.options_for_older_nodes import without_file_owners, without_strictness
+from orca.model.published_ports import loopback_relays_of
 from orca.model.spec import ContainerImage, ServiceSpec, struct_fields, without_lifecycle_options, without_wasm_options
 from orca.model.storage import without_storage_options
 
@@ -42,6 +43,10 @@ _CRON_SINCE_2: Final = re.compile(r"@midnight|@annually|\b(?!(?:sun|0+)-)\w+-(?:
 
 def schema_of_spec(spec: ServiceSpec) -> int:  # noqa: PLR0911 - one for each gate
     """Return the oldest schema that has every field that `spec` uses."""
+    if spec.relayed_ports and loopback_relays_of(spec):
+        return SchemaGate.LOOPBACK_RELAYS
+    if pin_of(spec).version:
+        return SchemaGate.IMAGE_VERSIONS
     if spec.updates is not None:
         return SchemaGate.UPDATES
     if without_strictness(spec) is not spec:
@@ -95,6 +100,8 @@ def schema_of(command: CommandStruct) -> int:
             needed = max(needed, SchemaGate.PREVIEW_BUDGETS)
     if isinstance(command, PinImage) and command.pin.architectures:
         needed = SchemaGate.ARCHITECTURES
+    if isinstance(command, PinImage) and command.pin.version:
+        needed = SchemaGate.IMAGE_VERSIONS
     goals = command.goals.values() if isinstance(command, RestoreProject) else ()
     if any(goal.is_removed or goal.has_earlier_secrets for goal in goals):
         needed = SchemaGate.FORMER_SERVICES

@@ -71,3 +71,7 @@ class SchemaGate:
     PROJECT_VARIABLES: Final = 7  # a revision pins the variables that its project had stored
     DIRECTORY_SEEDS: Final = 7  # every node can fill a new directory, and a volume records what it started with
     WEBHOOK_SOURCES: Final = 7  # a webhook records the outcome of its last deploy, and may poll or name a directory
+    IMAGE_VERSIONS: Final = 7  # a pin has the version of its image
+    FAILED_CHECKS: Final = 7  # a followed tag counts its failed checks, and is checked although its pin is local
+    LOOPBACK_RELAYS: Final = 7  # no ingress would open a relayed port on all addresses that is published on loopback
+    REHEARSED_BINDS: Final = 7  # a rehearsal keeps the read-only binds of its project

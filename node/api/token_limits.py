@@ -249,7 +249,7 @@ LIMITS: Final = (
             DeployRequest: "logins",
             RegistryCredentials: "username password identity_token",
             ContainerImage: "image pull digest volumes origin",
-            ImageOrigin: "fingerprint node source bases architectures",
+            ImageOrigin: "fingerprint node source bases architectures version",
         },
     ),
     Limit(

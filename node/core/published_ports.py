@@ -11,7 +11,7 @@ from orca.model.doctor import Finding
 from orca.model.event import Severity
 from orca.model.ids import display_name
 from orca.model.plan_view import PublicPort
-from orca.model.published_ports import WEB_PORTS, describe_ports, is_on_every_address
+from orca.model.published_ports import WEB_PORTS, describe_ports, is_on_every_address, public_relays_of
 from orca.model.spec import Protocol, RuntimeKind, ServiceSpec
 
 _PORTS_SHOWN: Final = 10
@@ -55,11 +55,12 @@ def public_port_findings(state: ClusterState) -> Iterator[Finding]:
                 mend='if that is not intended, publish on loopback ("127.0.0.1:HOST:CONTAINER"), remove the host port, '
                 "or use `ingress.tcp` or `ingress.udp`, which the firewall covers",
             )
-        if record.spec.relayed_ports and not record.is_stopped:
+        relayed = [relay.listen for relay in public_relays_of(record.spec)]
+        if relayed and not record.is_stopped:
             yield Finding(
                 severity=Severity.INFO,
                 subject=display_name(record.id),
-                message=f"publishes {describe_ports(record.spec.relayed_ports)} on every node through the ingress, to "
+                message=f"publishes {describe_ports(relayed)} on every node through the ingress, to "
                 "everyone whom that host's firewall (ufw, INPUT rules) lets in",
                 mend="if that is not intended, restrict it in the firewall of every node, or remove the host port",
             )

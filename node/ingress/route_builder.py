@@ -19,7 +19,7 @@ from orca.model.failover import WriteHold
 from orca.model.ids import AllocationId, NodeId
 from orca.model.ingress import Balance, CopyProtocol, HttpsMode
 from orca.model.node import NodeFacts
-from orca.model.published_ports import WEB_PORTS, relays_of
+from orca.model.published_ports import WEB_PORTS, public_relays_of
 from orca.model.replication import replicates_itself
 from orca.model.spec import Protocol
 
@@ -157,7 +157,7 @@ def _routed(record: ServiceRecord, targets: list[Target], hold: WriteHold | None
 
 def sharing_web_ports(service: RoutedService, record: ServiceRecord, ingress_ports: Mapping[str, int]) -> RoutedService:
     """Let `service` share ports 80 and 443 if it publishes them and they are the `ingress_ports`, by scheme."""
-    published = {port.listen: port for port in relays_of(record.spec)}
+    published = {port.listen: port for port in public_relays_of(record.spec)}
     shared = {
         scheme: published.get(number) for scheme, number in WEB_PORTS.items() if ingress_ports.get(scheme) == number
     }

@@ -30,7 +30,14 @@ from node.mesh.stream_purpose import Purpose
 from node.network.address_set import AddressSet
 from node.network.firewall.host_rules import without_rules
 from node.network.firewall.known_restrictions import KnownRestrictions, Restriction
-from node.network.firewall.port_decisions import Decision, ServedPort, decide_ports, review_new_ports, served_ports
+from node.network.firewall.port_decisions import (
+    Decision,
+    ServedPort,
+    decide_ports,
+    loopback_decisions,
+    review_new_ports,
+    served_ports,
+)
 from node.network.iptables.port_access import HostFilter, filter_program, restricting_rules
 from node.runtime.volume_directory import write_durably
 from orca.errors import UNREADABLE, ConflictError, NotAvailableError, RuntimeUnavailableError
@@ -253,7 +260,8 @@ class PortRestrictions:
 
     def _report(self) -> None:
         by_service: dict[ServiceId, dict[int, ClosedPort]] = {}
-        for port, (may_open, closed, _) in self._decisions.items():
+        on_loopback = loopback_decisions(record.spec for record in services_with_ports(self._state()).values())
+        for port, (may_open, closed, _) in (self._decisions | on_loopback).items():
             number = port.relay.listen
             found = by_service.setdefault(port.service, {})
             if may_open and (reason := self._listen_failures.get(number)):

@@ -10,6 +10,7 @@ Such an image has no content to hash. Its ID takes the fingerprint's place, so i
 
 import hashlib
 import posixpath
+import re
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
@@ -25,6 +26,10 @@ _SETTINGS: Final = (
 )
 _HEALTH_SETTINGS: Final = ("Test", "Interval", "Timeout", "Retries", "StartPeriod")
 
+_VERSION_LABELS: Final = ("org.opencontainers.image.version", "org.label-schema.version", "version")
+_VERSION: Final = re.compile(r"\w[\w .:+~/-]{0,63}", re.ASCII)
+_UBUNTU_VERSION: Final = re.compile(r"\d\d\.(04|10)")
+
 
 class LocalImage(msgspec.Struct, frozen=True, kw_only=True):
     """An image on this node's engine. `digests` are `repository@digest` names."""
@@ -33,6 +38,7 @@ class LocalImage(msgspec.Struct, frozen=True, kw_only=True):
     fingerprint: str
     platform: str
     volumes: tuple[str, ...] = ()
+    version: str = ""
     tags: tuple[str, ...] = ()
     digests: tuple[str, ...] = ()
     layers: tuple[str, ...] = ()
@@ -87,6 +93,18 @@ def declared_healthcheck(config: Mapping[str, Any]) -> Healthcheck:
         start_period_s=amount("StartPeriod") / 1e9,
         start_interval_s=amount("StartInterval") / 1e9,
     )
+
+
+def declared_version(labels: Mapping[str, Any] | None) -> str:
+    """Return the version in an image's labels or annotations; empty if they have none that is fit to be shown."""
+    labels = labels or {}
+    is_on_ubuntu = labels.get("org.opencontainers.image.ref.name") == "ubuntu"
+    for name in _VERSION_LABELS:
+        version = str(labels.get(name) or "").strip()
+        is_of_base_image = is_on_ubuntu and _UBUNTU_VERSION.fullmatch(version)  # labels are inherited
+        if _VERSION.fullmatch(version) and not is_of_base_image:
+            return version
+    return ""
 
 
 def declared_volumes(config: Mapping[str, Any]) -> tuple[str, ...]:

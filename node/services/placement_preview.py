@@ -11,6 +11,7 @@ from consensus.state.host_ties import host_tie, uses_engine_socket
 from orca.model.core_api_view import ChangeAction
 from orca.model.ids import NodeId, ServiceId, display_name
 from orca.model.plan_view import ServicePlan
+from orca.model.published_ports import is_on_every_node
 
 
 def with_placements(
@@ -45,8 +46,7 @@ def _warnings(forecast: Forecast, plan: ServicePlan, here: NodeId | None) -> Ite
     if not nodes or len(state.nodes) < 2:
         return
     where = ", ".join(sorted(nodes))
-    # A relayed port responds on every node, wherever its replica runs.
-    own_ports = tuple(port for port in spec.ports if not spec.is_relayed(port))
+    own_ports = tuple(port for port in spec.ports if not is_on_every_node(spec, port))
     tie = host_tie(replace(spec, ports=own_ports))
     if tie is not None and plan.action is ChangeAction.CREATE and here in fleet.by_id:
         site = fleet.by_id[here]

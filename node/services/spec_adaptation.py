@@ -15,7 +15,15 @@ from orca.model.held_calls import acts_as_tunnel, network_members, open_networks
 from orca.model.ids import ProjectName, ServiceId, display_name, service_id
 from orca.model.image_pin import pin_of, with_pin
 from orca.model.node import NodeFacts
-from orca.model.published_ports import WEB_PORTS, can_relay, describe_ports, wants_relay
+from orca.model.published_ports import (
+    WEB_PORTS,
+    can_relay,
+    describe_ports,
+    loopback_hosts,
+    loopback_relays_of,
+    public_relays_of,
+    wants_relay,
+)
 from orca.model.redis_server import DATA_DIRECTORY, can_get_append_only_file, official_program
 from orca.model.spec import RuntimeKind, ServiceSpec
 
@@ -27,11 +35,14 @@ def with_relayed_ports(
     if state.schema < SchemaGate.HELD_OUTPUT:
         return spec
     record = state.services.get(spec.id)
-    relayed_before = () if record is None else record.spec.relayed_ports
+    relayed_before = () if record is None else [relay.listen for relay in public_relays_of(record.spec)]
     can_keep_addresses = spec.runtime is RuntimeKind.WASM or not any(node.owner_uid for node in nodes)
 
     def is_relayed(number: int) -> bool:
         holders = [next((held.holder for held in node.held_ports if held.port == number), "") for node in nodes]
+        if loopback_hosts(spec, number):
+            return _relays_on_loopback(state, spec, number, is_possible=can_keep_addresses and not any(holders))
+
         is_web_port = number in WEB_PORTS.values() and "ingress" in holders
         if number in relayed_before:
             return is_web_port or wants_relay(spec, number)
@@ -47,6 +58,23 @@ def with_relayed_ports(
 
     candidates = {port.host_port for port in spec.ports if port.host_port is not None and can_relay(spec, port)}
     return replace(spec, relayed_ports=tuple(filter(is_relayed, sorted(candidates))))
+
+
+def _relays_on_loopback(state: ClusterState, spec: ServiceSpec, number: int, *, is_possible: bool) -> bool:
+    """Return whether the ingress serves a port on loopback. It takes a new one only if that `is_possible`."""
+    if state.schema < SchemaGate.LOOPBACK_RELAYS or not wants_relay(spec, number):
+        return False
+    record = state.services.get(spec.id)
+    if record is None:
+        return is_possible
+    if any(relay.listen == number for relay in loopback_relays_of(record.spec)):
+        return True
+
+    # Earlier releases left the port to Docker. Taking it replaces the container, which the same file must not do.
+    before = record.spec
+    is_same = (before.ports, before.failover, before.updates) == (spec.ports, spec.failover, spec.updates)
+    is_undisturbed = is_same and wants_relay(before, number) and not record.is_stopped
+    return is_possible and not is_undisturbed
 
 
 def with_append_only_setting(state: ClusterState, spec: ServiceSpec, source: ProjectName | None) -> ServiceSpec:
@@ -102,9 +130,13 @@ def adaptation_notes(state: ClusterState, specs: Sequence[ServiceSpec]) -> Itera
     for spec in specs:
         name = display_name(spec.id)
         record = state.services.get(spec.id)
-        relayed_before = set(() if record is None else record.spec.relayed_ports)
+        before = spec.as_written() if record is None else record.spec
+        relayed_before = {relay.listen for relay in public_relays_of(before)}
 
-        added = set(spec.relayed_ports) - relayed_before
+        if own_ports := {relay.listen for relay in loopback_relays_of(spec)}.difference(before.relayed_ports):
+            yield f"{name} is reached at {describe_ports(own_ports)} of its own host's loopback, through the ingress"
+
+        added = {relay.listen for relay in public_relays_of(spec)} - relayed_before
         if web_ports := added.intersection(WEB_PORTS.values()):
             yield f"{name} shares {describe_ports(web_ports)} with the ingress, and gets the names that no route claims"
         if other_ports := added - web_ports:
@@ -118,7 +150,7 @@ def adaptation_notes(state: ClusterState, specs: Sequence[ServiceSpec]) -> Itera
             ports = describe_ports(returned)
             yield f"{name} is reached at {ports} only on its own node, whatever that host's firewall says"
 
-        if spec.has_append_only_file and not (record is not None and record.spec.has_append_only_file):
+        if spec.has_append_only_file and not before.has_append_only_file:
             yield (
                 f"{name} writes each change to an append-only file before it replies, unless its configuration file "
                 "turns persistence off. It keeps the data that it has"

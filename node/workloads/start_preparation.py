@@ -19,6 +19,7 @@ from node.runtime.docker.image.inventory import ImageInventory
 from node.runtime.interface import Workload
 from node.runtime.workload_files import WorkloadFiles
 from node.store.node_identity import Identity
+from node.workloads.preview_replicas import as_preview_of
 from node.workloads.reconciler.events_and_effects import Assignment
 from orca.errors import NotAvailableError
 from orca.model.ids import AllocationId
@@ -54,6 +55,8 @@ class WorkloadBuilder:
         revealed = await self._supervised(await self.secrets.reveal(spec))
         if hostname := kept_hostname(self.state(), spec, allocation.slot):
             revealed = replace(revealed, source=replace(revealed.source, hostname=hostname))
+        if (preview := self.state().project_copies.get(spec.project)) is not None:
+            revealed = await as_preview_of(preview.source, revealed, allocation.slot)
         return Workload(
             allocation=allocation.id,
             service=allocation.service,

@@ -38,6 +38,11 @@ class ImagePin(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, fo
         """The architectures for which the image exists; empty if they are unknown."""
         return () if self.origin is None else self.origin.architectures
 
+    @property
+    def version(self) -> str:
+        """The version that the image declares; empty if it is unknown."""
+        return "" if self.origin is None else self.origin.version
+
     def with_architectures(self, architectures: tuple[str, ...]) -> "ImagePin":
         """Return the pin with other architectures, or unchanged if no node has described its image."""
         if self.origin is None:

@@ -1,8 +1,10 @@
 """Which of a service's published ports the ingress can serve, and which of those wait for a standby."""
 
 from collections.abc import Iterable
+from ipaddress import ip_address
 from typing import Final
 
+from orca.model.allowed_hosts import canonical_address
 from orca.model.connectivity import is_isolated
 from orca.model.ingress import RelayedPort
 from orca.model.replication import replicates_itself
@@ -19,14 +21,40 @@ def is_on_every_address(port: PortSpec) -> bool:
     return port.host_ip.strip("[]") in _EVERY_ADDRESS
 
 
+def is_on_every_node(spec: ServiceSpec, port: PortSpec) -> bool:
+    """Return whether a published port responds on every node, wherever its replica runs."""
+    return spec.is_relayed(port) and is_on_every_address(port)
+
+
+def loopback_hosts(spec: ServiceSpec, listen: int | None) -> tuple[str, ...]:
+    """Return the addresses of the published TCP port `listen` if all are on loopback, and otherwise none."""
+    hosts = set()
+    for port in spec.ports:
+        if port.host_port != listen or port.protocol is not Protocol.TCP:
+            continue
+        try:
+            address = canonical_address(ip_address(port.host_ip.strip("[]")))
+        except ValueError:
+            return ()  # `apply` must accept any spec
+        if not address.is_loopback:
+            return ()
+        hosts.add(str(address))
+    return tuple(sorted(hosts))
+
+
 def can_relay(spec: ServiceSpec, port: PortSpec) -> bool:
     """Return whether the ingress could serve a published port without opening it to more clients than Docker does."""
     if port.protocol is not Protocol.TCP or spec.schedule is not None or is_isolated(spec):
         return False
-    # The ingress always listens on IPv4, and sends IPv6 to the same port of the container.
     bindings = [other for other in spec.ports if (other.host_port, other.protocol) == (port.host_port, port.protocol)]
+    if any(binding.port != port.port for binding in bindings):
+        return False
+    if loopback_hosts(spec, port.host_port):
+        return True
+
+    # Otherwise the ingress always listens on IPv4.
     has_ipv4 = any(":" not in binding.host_ip for binding in bindings)
-    return has_ipv4 and all(is_on_every_address(binding) and binding.port == port.port for binding in bindings)
+    return has_ipv4 and all(map(is_on_every_address, bindings))
 
 
 def has_opted_out(spec: ServiceSpec, listen: int) -> bool:
@@ -48,6 +76,16 @@ def relays_of(spec: ServiceSpec) -> tuple[RelayedPort, ...]:
     """Return the published ports that the ingress serves."""
     targets = {port.host_port: port.port for port in spec.ports if spec.is_relayed(port)}
     return tuple(RelayedPort(listen=number, port=targets[number]) for number in spec.relayed_ports if number in targets)
+
+
+def public_relays_of(spec: ServiceSpec) -> tuple[RelayedPort, ...]:
+    """Return the published ports that the ingress serves on all addresses of every node."""
+    return tuple(relay for relay in relays_of(spec) if not loopback_hosts(spec, relay.listen))
+
+
+def loopback_relays_of(spec: ServiceSpec) -> tuple[RelayedPort, ...]:
+    """Return the published ports that the ingress serves only on loopback, and only where a replica is."""
+    return tuple(relay for relay in relays_of(spec) if loopback_hosts(spec, relay.listen))
 
 
 def ipv6_ports(spec: ServiceSpec) -> tuple[int, ...]:

@@ -134,7 +134,8 @@ class ImageOrigin(_Value, frozen=True):
 
     `fingerprint` hashes the layers and configuration for one platform. `node` had the image under its name; it is None
     if a registry resolved the name. A built image has the hash of its `source` and the fingerprints of its `bases`.
-    `architectures` are those for which the image exists, and are empty if they are unknown.
+    `architectures` are those for which the image exists, and are empty if they are unknown. `version` is what its
+    publisher calls it, if it says so.
     """
 
     fingerprint: str
@@ -142,6 +143,7 @@ class ImageOrigin(_Value, frozen=True):
     source: str = ""
     bases: dict[str, str] = {}
     architectures: tuple[str, ...] = ()
+    version: str = ""
 
 
 class ContainerImage(_Value, frozen=True, tag="container"):
@@ -537,7 +539,7 @@ class ServiceSpec(_Value, frozen=True):
         return self.is_job or self.restart.may_finish
 
     def is_relayed(self, port: PortSpec) -> bool:
-        """Return whether the ingress serves `port` on every node."""
+        """Return whether the ingress serves `port`, instead of the replica's runtime."""
         return port.protocol is Protocol.TCP and port.host_port in self.relayed_ports
 
     def as_written(self) -> "ServiceSpec":

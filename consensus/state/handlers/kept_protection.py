@@ -7,7 +7,7 @@ from consensus.state.records import RevisionRecord, ServiceRecord
 from consensus.state.secret_pins import pins_of, replica_pins
 from orca.model.core_api_view import RolloutState
 from orca.model.held_calls import wants_held_calls
-from orca.model.published_ports import can_relay, wants_relay
+from orca.model.published_ports import can_relay, is_on_every_address, loopback_relays_of, wants_relay
 from orca.model.redis_server import can_get_append_only_file
 from orca.model.spec import ServiceSpec, template_hash
 
@@ -51,6 +51,9 @@ def _adapted_like(present: ServiceSpec, earlier: ServiceSpec) -> ServiceSpec:
     if present.has_append_only_file and can_get_append_only_file(earlier):
         earlier = replace(earlier, has_append_only_file=True)
 
-    relayable = {port.host_port for port in earlier.ports if can_relay(earlier, port)}
+    # Earlier releases leave a port on loopback to Docker. They never meet a `present` spec that relays one.
+    keeps_loopback = bool(loopback_relays_of(present))
+    ports = (port for port in earlier.ports if keeps_loopback or is_on_every_address(port))
+    relayable = {port.host_port for port in ports if can_relay(earlier, port)}
     held = {number for number in present.relayed_ports if number in relayable and wants_relay(earlier, number)}
     return replace(earlier, relayed_ports=tuple(sorted(held.union(earlier.relayed_ports))))

@@ -36,7 +36,8 @@ def checked_previews(state: ClusterState, command: PutServices) -> dict[ProjectN
             raise CommandRejected("conflict", f"{project} is a preview, which runs no schedules")
         if spec := next((spec for spec in own if confined(spec, preview) != spec), None):
             raise CommandRejected("conflict", f"{display_name(spec.id)} is not confined to its preview; deploy again")
-        mounted = {one.id for spec in own for slot in slots_of(spec) for one in volumes_of(spec, slot)}
+        volumes = (volume for spec in own for slot in slots_of(spec) for volume in volumes_of(spec, slot))
+        mounted = {volume.id for volume in volumes if not volume.path}  # the host's files are not the preview's
         previews[project] = replace(preview, volumes=tuple(sorted(mounted.union(preview.volumes))))
     return previews
 

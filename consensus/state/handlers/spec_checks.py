@@ -18,6 +18,7 @@ from consensus.state.secret_pins import (
 from consensus.state.service_table import route_claims
 from consensus.state.volume_writers import added_writers, writer_conflict
 from orca.model.ids import SecretId, ServiceId, display_name
+from orca.model.published_ports import loopback_hosts
 from orca.model.secrets import find_secret, missing_secret
 from orca.model.spec import ServiceSpec
 
@@ -63,6 +64,7 @@ def relayed_port_conflict(state: ClusterState, earlier: Sequence[ServiceSpec], l
         wanted = _ingress_ports(spec)
         for other in after.values() if wanted else ():
             shared = wanted & _ingress_ports(other) & {*spec.relayed_ports, *other.relayed_ports}
+            shared = {number for number in shared if not _are_on_other_addresses(spec, other, number)}
             if shared and other.id != spec.id:
                 holder = display_name(other.id) if other.project == spec.project else "another project"
                 return (
@@ -70,6 +72,13 @@ def relayed_port_conflict(state: ClusterState, earlier: Sequence[ServiceSpec], l
                     "nothing was changed. Deploy that revision's file with another port"
                 )
     return ""
+
+
+def _are_on_other_addresses(spec: ServiceSpec, other: ServiceSpec, number: int) -> bool:
+    """Return whether two services have a relayed port on different addresses of loopback."""
+    own_hosts = set(loopback_hosts(spec, number))
+    other_hosts = set(loopback_hosts(other, number))
+    return bool(own_hosts and other_hosts) and own_hosts.isdisjoint(other_hosts)
 
 
 def _ingress_ports(spec: ServiceSpec) -> set[int]:

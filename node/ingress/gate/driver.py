@@ -18,6 +18,7 @@ from node.ingress.gate.messages import (
     FOR_CALLS,
     FOR_CLIENTS,
     FOR_GATES,
+    FOR_HOST,
     Adopt,
     Destination,
     Dial,
@@ -29,7 +30,7 @@ from node.ingress.gate.messages import (
 )
 from node.ingress.gate.peer_keys import PeerKeys
 from node.ingress.gate.processes import GateProcesses
-from node.ingress.gate.table_builder import build_table, called_addresses
+from node.ingress.gate.table_builder import build_table, called_addresses, loopback_entrances
 from node.ingress.web_ports import WebPorts
 from node.network.address_set import AddressSet
 from node.network.forwarding_table import HeldService
@@ -198,10 +199,13 @@ class Gate:
                 if may_open or (may_open is None and entrance in self._processes.listeners):
                     yield entrance
 
+        state = self._cluster.replica.state
+        yield from loopback_entrances(state, self._table, self._context.identity.node, self._processes.listeners)
+
         if self._table.addresses:
             yield Entrance(kind=FOR_CALLS, host=self._network.node_address, port=GATE_PORT)
 
-        own = self._cluster.replica.state.nodes.get(self._context.identity.node)
+        own = state.nodes.get(self._context.identity.node)
         if self._table.services and own is not None and own.tunnel is not None and own.subnets:
             yield Entrance(kind=FOR_GATES, host=str(tunnel_address(own)), port=GATE_PORT)
 
@@ -244,7 +248,8 @@ class Gate:
             self._context.record(EventKind.PORT_REFUSED, message, Severity.WARNING)
 
     def _on_gate_failure(self, reason: str) -> None:
-        self._network.port_restrictions.set_gate_failure(self._table.ports, reason)
+        on_loopback = (entrance.port for entrance in self._processes.listeners if entrance.kind == FOR_HOST)
+        self._network.port_restrictions.set_gate_failure((*self._table.ports, *on_loopback), reason)
 
     # What the gates ask for.
 

@@ -7,7 +7,7 @@ from typing import Final
 
 import trio
 
-from node.ingress.gate.messages import FOR_CLIENTS, Entrance
+from node.ingress.gate.messages import FOR_CLIENTS, FOR_HOST, Entrance
 from node.proxy.transport.listening_sockets import ANY_IPV4, ANY_IPV6
 from node.proxy.transport.socket_handoff import socket_handoff
 
@@ -61,7 +61,7 @@ class Listeners:
         """Return why the listener cannot be opened; empty if it is open now, or the host has no such addresses."""
         port = entrance.port + (self._port_offset if entrance.kind == FOR_CLIENTS else 0)
         try:
-            self._sockets[entrance] = _listen(entrance.host, port)
+            self._sockets[entrance] = _listen(entrance.host, port, is_for_host=entrance.kind == FOR_HOST)
         except OverflowError:
             return f"port_offset moves it to {port}, which is out of range"
         except OSError as error:
@@ -69,7 +69,7 @@ class Listeners:
         return ""
 
 
-def _listen(host: str, port: int) -> socket.socket:
+def _listen(host: str, port: int, *, is_for_host: bool) -> socket.socket:
     # A socket unit may have it, or a daemon of 0.4.0 that has reloaded.
     for inherited in socket_handoff().take([(host, port)]):
         inherited.listen(BACKLOG)
@@ -82,6 +82,9 @@ def _listen(host: str, port: int) -> socket.socket:
         listener.setsockopt(socket.SOL_IP, _IP_FREEBIND, 1)  # the tunnel's interface comes and goes
         if is_ipv6:
             listener.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
+        if is_for_host:
+            # With `route_localnet`, which Docker may set on its bridges, neighbours could reach 127.0.0.1 too.
+            listener.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, b"lo")
         listener.bind((host, port))
         listener.listen(BACKLOG)
         listener.setblocking(False)

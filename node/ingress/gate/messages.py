@@ -76,6 +76,8 @@ class Table(msgspec.Struct, frozen=True, kw_only=True, tag=True):
     nodes: frozenset[NodeId] = frozenset()
     key: bytes = b""
     silent_nodes: frozenset[NodeId] = frozenset()
+    loopback_ports: dict[str, dict[int, Destination]] = {}
+    """The ports that are published on loopback, by address. They are apart, so that no other listener leads to one."""
 
     def destination_of(self, port: int, client: str) -> Destination | None:
         """Return where a published port leads; None if nowhere, or if `client` is `banned` from it."""
@@ -92,6 +94,7 @@ class Entrance(msgspec.Struct, frozen=True, kw_only=True):
 
 
 FOR_CLIENTS: Final = "clients"
+FOR_HOST: Final = "host"
 FOR_GATES: Final = "gates"
 FOR_CALLS: Final = "calls"
 

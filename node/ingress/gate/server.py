@@ -19,7 +19,7 @@ from node.ingress.gate.daemon_requests import DaemonRequests
 from node.ingress.gate.dialing import Dialer, Path
 from node.ingress.gate.flow import Plumbing, reset_on_close
 from node.ingress.gate.links import ACCEPTED, read_request
-from node.ingress.gate.messages import FOR_CALLS, FOR_GATES, Destination, Entrance, Load, Table
+from node.ingress.gate.messages import FOR_CALLS, FOR_GATES, FOR_HOST, Destination, Entrance, Load, Table
 from node.ingress.gate.occupancy import Occupancy
 from node.ingress.gate.receive_buffers import ReceiveBuffers
 from node.network.client_addresses import original_destination
@@ -133,6 +133,8 @@ class GateServer:
 
         if entrance.kind == FOR_CALLS:
             destination = self._callee_of(client)
+        elif entrance.kind == FOR_HOST:
+            destination = self.table.loopback_ports.get(entrance.host, {}).get(entrance.port)
         else:
             destination = self.table.destination_of(entrance.port, address)
 

@@ -1,13 +1,13 @@
 """Derive a gate's table from the desired and the observed state. No I/O."""
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Container, Iterable, Mapping
 
 from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.replicated_data.lookup import takes_traffic
-from consensus.state.shut_services import services_with_ports
+from consensus.state.shut_services import services_with_ports, shut_services
 from consensus.state.update_queries import is_shut
 from node.core.observed_state import ObservedTable
-from node.ingress.gate.messages import Destination, Replica, Service, Table
+from node.ingress.gate.messages import FOR_HOST, Destination, Entrance, Replica, Service, Table
 from node.ingress.route_builder import hold_of, queue_timeout_s
 from node.network.backend_selection import ready_backends, taking_traffic
 from node.network.forwarding_table import HeldService
@@ -15,7 +15,7 @@ from node.network.held_calls import networks_with_held_calls
 from orca.model.allocation import DesiredStatus, Phase
 from orca.model.ids import AllocationId, NodeId
 from orca.model.ingress import Balance
-from orca.model.published_ports import has_opted_out, relays_of
+from orca.model.published_ports import has_opted_out, loopback_hosts, relays_of
 from orca.model.spec import RuntimeKind
 
 HostsOf = Callable[[AllocationId], tuple[str, ...]]
@@ -30,6 +30,7 @@ def build_table(
     called = networks_with_held_calls(state)
 
     ports: dict[int, Destination] = {}
+    loopback_ports: dict[str, dict[int, Destination]] = {}
     services = {}
     candidates = {service: state.services[service] for service in called} | services_with_ports(state)
     for record in candidates.values():
@@ -39,7 +40,12 @@ def build_table(
         services[record.id] = _service(state, observed, record, own, hosts_of)
         for relay in relays_of(spec):
             is_held = not has_opted_out(spec, relay.listen)
-            ports[relay.listen] = Destination(service=record.id, port=relay.port, is_held=is_held)
+            destination = Destination(service=record.id, port=relay.port, is_held=is_held)
+            hosts = loopback_hosts(spec, relay.listen)
+            for host in hosts:
+                loopback_ports.setdefault(host, {})[relay.listen] = destination
+            if not hosts:
+                ports[relay.listen] = destination
 
     # A node whose daemon restarts seems dead for a while, but keeps its replicas.
     nodes = set(observed.nodes)
@@ -49,10 +55,28 @@ def build_table(
     return Table(
         services=services,
         ports=ports,
+        loopback_ports=loopback_ports,
         addresses=dict(addresses),
         nodes=frozenset(nodes),
         silent_nodes=frozenset(nodes.difference(observed.nodes)),
     )
+
+
+def loopback_entrances(state: ClusterState, table: Table, own: NodeId, present: Container[Entrance]) -> list[Entrance]:
+    """Return the ports on loopback that node `own` opens. As with Docker, only the hosts of the replicas have them.
+
+    A `present` listener stays while its service is being replaced or updated, so that the clients can wait.
+    """
+    entrances = []
+    for host, destinations in table.loopback_ports.items():
+        for port, destination in destinations.items():
+            entrance = Entrance(kind=FOR_HOST, host=host, port=port)
+            placed = state.allocation_table.of_service(destination.service).values()
+            nodes = {allocation.node for allocation in placed if allocation.desired is DesiredStatus.RUNNING}
+            is_waiting = not nodes or destination.service in shut_services(state)
+            if own in nodes or (is_waiting and entrance in present):
+                entrances.append(entrance)
+    return entrances
 
 
 def called_addresses(held: Iterable[HeldService]) -> dict[str, Destination]:

@@ -49,6 +49,8 @@ def queries_for(name: str, caller: Service | None) -> list[ServiceQuery]:
     asked = parse_name(name) if is_internal_name(name) else None
     if caller is None or (asked is None and is_internal_name(name)):
         return [] if asked is None else [asked]
+    if asked is not None and asked.project == caller.source:
+        asked = ServiceQuery(asked.name, asked.network, caller.project)
     short = name if asked is None else asked.name
     linked = caller.links.get(short)
     if asked is not None and not (linked and asked.project == caller.project):

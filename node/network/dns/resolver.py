@@ -78,7 +78,7 @@ class Resolver:
     @cached_property
     def _has_special_callers(self) -> bool:
         return any(
-            one.is_placed_here and (one.links or one.has_own_servers or one.is_isolated)
+            one.is_placed_here and (one.links or one.has_own_servers or one.is_isolated or one.source)
             for one in self.snapshot.services
         )
 

@@ -37,6 +37,7 @@ class Service(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """A service, with names in lower case. Of `replicas` with the same number, the first has the name.
 
     `compose_prefixes` precede the number in Compose's container names. `size` is None for a global service.
+    In a preview, the names of its `source` project lead to the preview's own services.
     """
 
     project: str
@@ -51,6 +52,7 @@ class Service(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     links: dict[str, str] = {}
     has_own_servers: bool = False
     is_isolated: bool = False
+    source: str = ""
 
 
 class DnsSnapshot(msgspec.Struct, frozen=True):

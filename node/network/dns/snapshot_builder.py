@@ -98,6 +98,11 @@ class SnapshotBuilder:
 
     def _service(self, record: ServiceRecord, replicas: tuple[Replica, ...]) -> Service:
         spec, placed = record.spec, self._state().allocation_table.of_service(record.id).values()
+        compose_names = replica_names(spec, 0)
+        preview = self._state().project_copies.get(spec.project)
+        if preview is not None:
+            compose_names += replica_names(replace(spec, project=preview.source), 0)
+
         return Service(
             project=spec.project,
             name=spec.name,
@@ -112,12 +117,13 @@ class SnapshotBuilder:
             ),
             size=None if spec.is_global else max(record.replicas, 1),
             host_names=() if is_run(spec) else tuple(map(str.lower, host_names(spec))),
-            compose_prefixes=tuple(name.lower().removesuffix("1") for name in replica_names(spec, 0)),
+            compose_prefixes=tuple(name.lower().removesuffix("1") for name in compose_names),
             replicas=replicas,
             is_placed_here=any(one.node == self._own for one in placed),
             links={alias.lower(): target.lower() for alias, target in network_of(spec).links.items()},
             has_own_servers=bool(options_of(spec).dns),
             is_isolated=is_isolated(spec),
+            source="" if preview is None else preview.source,
         )
 
     def _replicas(

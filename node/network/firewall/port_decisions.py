@@ -12,7 +12,7 @@ from orca.errors import ConflictError
 from orca.model.ids import NodeId, ServiceId, display_name
 from orca.model.ingress import RelayedPort
 from orca.model.node import ClosedPort
-from orca.model.published_ports import ipv6_ports, relays_of
+from orca.model.published_ports import ipv6_ports, loopback_relays_of, public_relays_of
 from orca.model.spec import RuntimeKind, ServiceSpec
 
 
@@ -37,16 +37,25 @@ class Decision(NamedTuple):
 
 
 def served_ports(specs: Iterable[ServiceSpec]) -> list[ServedPort]:
-    """Return the published ports that the ingress serves, once for each IP version."""
+    """Return the published ports that the ingress serves to other hosts, once for each IP version."""
     ports = []
     for spec in specs:
         if not spec.relayed_ports:
             continue
         on_ipv6 = ipv6_ports(spec)
-        for relay in relays_of(spec):
+        for relay in public_relays_of(spec):
             for version in (4, 6) if relay.listen in on_ipv6 else (4,):
                 ports.append(ServedPort(spec.id, relay, version, spec.runtime is RuntimeKind.DOCKER))
     return ports
+
+
+def loopback_decisions(specs: Iterable[ServiceSpec]) -> dict[ServedPort, Decision]:
+    """Return the decisions about the ports on loopback. Their clients pass `INPUT`, just as they do with Docker."""
+    decisions = {}
+    for spec in specs:
+        for relay in loopback_relays_of(spec):
+            decisions[ServedPort(spec.id, relay, 4, is_container=False)] = Decision(may_open=True, closed=None)
+    return decisions
 
 
 def review_new_ports(

@@ -21,6 +21,7 @@ from orca.model.event import Severity
 from orca.model.ids import NodeId, ServiceId, display_name, service_id
 from orca.model.image_pin import image_of, pin_of
 from orca.model.node_loss_view import LossImpact, LossTopic
+from orca.model.published_ports import is_on_every_node
 from orca.model.spec import ServiceSpec
 from orca.model.storage import Volume, local_volumes, needs_exclusive_data
 from orca.model.units import format_duration
@@ -233,7 +234,7 @@ def _lost_content(scenario: Scenario, spec: ServiceSpec) -> Iterator[LossImpact]
 
 
 def _lost_ports(scenario: Scenario, spec: ServiceSpec, replicas: Replicas) -> Iterator[LossImpact]:
-    published = (port for port in spec.ports if port.host_port is not None and not spec.is_relayed(port))
+    published = (port for port in spec.ports if port.host_port is not None and not is_on_every_node(spec, port))
     ports = dict.fromkeys(f"{port.host_port}/{port.protocol.value}" for port in published)
     if ports and any(one.node in scenario.lost for one in replicas.lost):
         message = f"no longer listens on {', '.join(ports)} at the address of {scenario.name}"

@@ -56,7 +56,7 @@ def prepare_deploy(state: ClusterState, request: DeployRequest, now_ms: WallMs) 
         names = _volume_names(state, preview, [spec for spec in specs if spec.project == project])
         for index, given in enumerate(specs):
             if given.project == project:
-                specs[index] = confined(given, preview, names)
+                specs[index] = _beside_host_files(state, confined(given, preview, names), preview)
                 if not is_run(given):
                     warnings += _differences(given, specs[index], preview)
 
@@ -71,6 +71,16 @@ def prepare_deploy(state: ClusterState, request: DeployRequest, now_ms: WallMs) 
     confined_ids = {spec.id for spec in specs if spec.project in previews}
     host_binds = {service: binds for service, binds in request.host_binds.items() if service not in confined_ids}
     return PreparedDeploy(replace(request, specs=tuple(specs), host_binds=host_binds), entry, tuple(warnings))
+
+
+def _beside_host_files(state: ClusterState, spec: ServiceSpec, preview: PreviewRecord) -> ServiceSpec:
+    """Place a service that reads files of its host where the source's service has them."""
+    placed = state.allocation_table.of_service(service_id(preview.source, spec.name)).values()
+    nodes = sorted({allocation.node for allocation in placed})
+    if not nodes or spec.placement.node or not any(volume.path for volume in volumes_of(spec)):
+        return spec
+    constraints = dict.fromkeys((*spec.placement.constraints, f"id in ({', '.join(nodes)})"))
+    return replace(spec, placement=replace(spec.placement, constraints=tuple(constraints)))
 
 
 def _refresh_advice(project: ProjectName) -> str:
@@ -150,7 +160,8 @@ def _volume_names(state: ClusterState, preview: PreviewRecord, specs: Sequence[S
 
     names = {}
     for spec, bind in binds:
-        _check_not_nested(spec, bind, written_paths)
+        if bind.path in written_paths or not preview.keeps_binds:
+            _check_not_nested(spec, bind, written_paths)
         volume = deployed.get(bind.path, bind)
         is_data = bind.path in written_paths or volume.id in preview.volumes
         if is_data and not _is_file(state, volume):

@@ -15,8 +15,9 @@ from consensus.state.releases import services_of
 from consensus.state.update_queries import running_updates
 from consensus.state.volume_queries import slots_of
 from consensus.state.witnesses import witnesses
+from node.network.dns.names import search_domain
 from node.services.updates.ways_in import gate_obstacles
-from orca.model.connectivity import aliases_in, host_names, replica_names
+from orca.model.connectivity import aliases_in, host_names, network_of, replica_names
 from orca.model.core_api_view import RolloutState
 from orca.model.failover_view import HISTORY_SETTING, FailoverState
 from orca.model.ids import NodeId, ProjectName, display_name
@@ -94,15 +95,19 @@ def outside_databases(specs: Sequence[ServiceSpec], user: ServiceSpec, settings:
     """
     own_names = {"", "localhost", "127.0.0.1"}
     for spec in specs:
-        own_names.update((spec.name, *host_names(spec), *replica_names(spec, 0)))
+        names = [spec.name, *host_names(spec), *network_of(spec).links]
+        for slot in range(max(1, spec.replicas)):
+            names += (*replica_names(spec, slot), f"{spec.name}-{slot + 1}")
         for network in spec.networks:
-            own_names.update(aliases_in(spec, network))
+            for short in (*names, *aliases_in(spec, network)):
+                own_names.update((short.lower(), f"{short.lower()}.{search_domain(spec.project, network)}"))
+        own_names.update(map(str.lower, names))
 
     for name, value in settings.items():
         hosts = _HOST_IN_URL.findall(value)
         if _HOST_VARIABLE.search(name):
             hosts += _HOST_AND_PORT.findall(value)
-        if not own_names.issuperset(hosts):
+        if not own_names.issuperset(map(str.lower, hosts)):
             yield f"{name} of {user.name} names a database that is not a service of the project"
 
 

@@ -8,9 +8,9 @@ from consensus.state.cluster import ClusterState
 from consensus.state.host_ties import uses_engine_socket
 from orca.model.connectivity import definition_of, is_isolated, joined_namespaces, network_of
 from orca.model.held_calls import NetworkMembers, acts_as_tunnel, network_members, open_networks
-from orca.model.ids import NodeId
+from orca.model.ids import NodeId, display_name
 from orca.model.node import NodeFacts
-from orca.model.published_ports import describe_ports, has_opted_out
+from orca.model.published_ports import describe_ports, has_opted_out, loopback_hosts
 from orca.model.spec import PortSpec, Protocol, ServiceSpec
 
 _USE_INGRESS: Final = "let clients use a route or a published port"
@@ -70,6 +70,8 @@ def _publishing_fix(spec: ServiceSpec, port: PortSpec, nodes: Mapping[NodeId, No
         return "set `history` and `updates: notify`, and deploy once without a rehearsal"
     if spec.updates is None:
         return "set `updates: notify`, and deploy once without a rehearsal"
+    if loopback_hosts(spec, port.host_port):
+        return f"run `orca stop {display_name(spec.id)}`, and then deploy once without a rehearsal"
     return "deploy once without a rehearsal, when every node leaves the port free"
 
 

@@ -3,6 +3,7 @@
 The engine reports `VOLUME` paths only after a full pull, which a plan must not do and a deploy should not wait for.
 """
 
+import base64
 import hashlib
 import ipaddress
 import re
@@ -14,7 +15,8 @@ import msgspec
 import trio
 
 from node.core.egress_connector import DeniedError, Guard
-from node.runtime.image_identity import declared_volumes, fingerprint
+from node.runtime.image_identity import declared_version, declared_volumes, fingerprint
+from node.workloads.images.challenges import parse_challenges
 from orca.errors import ForbiddenError, ImageNotFoundError, NotAvailableError, OrcaError, RateLimitedError
 from orca.model.architectures import linux_architectures
 from orca.model.image_pin import ImagePin
@@ -118,7 +120,10 @@ def _read_pin(session: "_Session", reference: ImageReference, platform: str) -> 
     config, layers = image.get("config") or {}, image["rootfs"].get("diff_ids") or ()
     platforms = [listed for listed, _ in entries] or [_platform(image)]
     origin = ImageOrigin(
-        fingerprint=fingerprint(_platform(image), layers, config), architectures=linux_architectures(platforms)
+        fingerprint=fingerprint(_platform(image), layers, config),
+        architectures=linux_architectures(platforms),
+        # Docker's official images have their version only in an annotation.
+        version=declared_version(config.get("Labels")) or declared_version(manifest.get("annotations")),
     )
     return ImagePin(digest=digest, volumes=declared_volumes(config), origin=origin)
 
@@ -179,30 +184,49 @@ class _Session:
                 raise
             self._url = self._url.replace("https:", "http:", 1)
             response = self._send(method, self._url + path, headers=self._headers)
-        # A challenge after a redirect comes from another host, which must not get the credentials.
-        if response.status_code == 401 and not response.history:
-            response.close()
-            self._authenticate(response.headers.get("WWW-Authenticate", ""))
-            response = self._send(method, self._url + path, headers=self._headers)
-        return response
+        if response.status_code != 401:
+            return response
 
-    def _authenticate(self, challenge: str) -> None:
-        login = self._credentials or RegistryCredentials()
-        basic = (login.username.encode(), login.password.encode()) if login.password else None
-        if not challenge.lower().startswith("bearer"):
-            self._http.auth = basic or self._http.auth
-            return
-        fields = dict(re.findall(r'(\w+)="([^"]*)"', challenge))
-        realm, query = fields["realm"], {key: fields[key] for key in ("service", "scope") if key in fields}
+        response.close()
+        challenges = parse_challenges(response.headers.get("WWW-Authenticate", ""))
+        if response.history:
+            # The challenge comes from another host, which must not get the credentials. Its token is not kept either.
+            headers = {"Accept": _ACCEPT} | self._authorization(challenges, path, RegistryCredentials())
+            return self._send(method, response.url, headers=headers)
+        self._headers |= self._authorization(challenges, path, self._credentials or RegistryCredentials())
+        return self._send(method, self._url + path, headers=self._headers)
+
+    def _authorization(
+        self, challenges: Mapping[str, Mapping[str, str]], path: str, login: RegistryCredentials
+    ) -> dict[str, str]:
+        """Return the header that meets one of the `challenges` for `path`, if there is one."""
+        basic = {}
+        if login.password:
+            pair = f"{login.username}:{login.password}".encode()
+            basic = {"Authorization": f"Basic {base64.b64encode(pair).decode()}"}
+        if "bearer" not in challenges:
+            return basic if "basic" in challenges else {}
+
+        # Like Docker, this asks for the repository whatever the challenge says, which may be nothing or just `*`.
+        bearer = challenges["bearer"]
+        scopes = bearer.get("scope", "").split()
+        if path:
+            own_scope = f"repository:{path.rsplit('/', 2)[0]}:pull"
+            scopes = list(dict.fromkeys((*scopes, own_scope)))
+
+        realm = bearer["realm"]
         if not realm.startswith("https://") and not (_is_loopback(realm) and _is_loopback(self._url)):
             raise NotAvailableError(f"registry {self._registry} asks for credentials over plain HTTP")
         if login.identity_token:
             grant = {"grant_type": "refresh_token", "refresh_token": login.identity_token, "client_id": "orca"}
-            response = self._send("POST", realm, data=query | grant)
+            form = {"service": bearer.get("service"), "scope": " ".join(scopes) or None} | grant
+            # A redirect would repeat the form, with the login in it, to any host.
+            response = self._send("POST", realm, data=form, allow_redirects=False)
         else:
-            response = self._send("GET", realm, params=query, auth=basic)
+            query = {"service": bearer.get("service"), "scope": scopes}
+            response = self._send("GET", realm, params=query, headers=basic)
         granted = msgspec.json.decode(self._content(response))
-        self._headers["Authorization"] = f"Bearer {granted.get('token') or granted['access_token']}"
+        return {"Authorization": f"Bearer {granted.get('token') or granted['access_token']}"}
 
     def _send(self, method: str, url: str, **options: Any) -> Any:
         return self._http.request(method, url, timeout=TIMEOUT_S, stream=True, **options)

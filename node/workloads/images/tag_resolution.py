@@ -48,7 +48,7 @@ class Depth(enum.Enum):
     ROUTINE = "routine"
     """Metadata that can wait, so the engine does not try again after a rate limit."""
     ARCHITECTURES = "architectures"
-    """Metadata, read again even if the image is known, because its pin lacks the architectures."""
+    """Metadata, read again even if the image is known, because its pin lacks the architectures or the version."""
     PULL = "pull"
     """Metadata, and the whole image if there is no other way to get that."""
 
@@ -79,6 +79,11 @@ def query_of(spec: ServiceSpec, *, is_confined: bool = True) -> ImageQuery:
     return ImageQuery(image=image_of(spec), pull=spec.source.pull, project=spec.project, is_confined=is_confined)
 
 
+def is_outage(error: OrcaError) -> bool:
+    """Return whether a query has failed without a definite answer from the registry."""
+    return isinstance(error, NotAvailableError) or isinstance(error.__cause__, NotAvailableError)
+
+
 def _registry_pins(state: ClusterState, project: ProjectName, image: str) -> dict[str, ImagePin]:
     """Return, by digest, the described images that `project` has from the repository of `image`."""
     repository = parse_reference(image).repository
@@ -86,7 +91,7 @@ def _registry_pins(state: ClusterState, project: ProjectName, image: str) -> dic
     pins = (pin_of(one) for one in specs if image_of(one) and parse_reference(image_of(one)).repository == repository)
     return {
         pin.digest: msgspec.structs.replace(
-            pin, origin=ImageOrigin(fingerprint=pin.fingerprint, architectures=pin.architectures)
+            pin, origin=ImageOrigin(fingerprint=pin.fingerprint, architectures=pin.architectures, version=pin.version)
         )
         for pin in pins
         if pin.fingerprint and not pin.is_local
@@ -137,7 +142,7 @@ class ImageLookup:
                 return None  # its own deploy was superseded or rejected, or is still to come
             origin = msgspec.structs.replace(build.origin, node=self._node)
             pin = ImagePin(digest=CONTENT_PREFIX + found.fingerprint, volumes=found.volumes, origin=origin)
-            pin = self._with_architectures(pin, linux_architectures([found.platform]))
+            pin = self._storable(pin, linux_architectures([found.platform]))
             evidence = Evidence.OWN_TAG if build.is_deployed else Evidence.BUILD
             return Candidate(pin=pin, evidence=evidence, since_ms=found.created_at_ms)
         pin = await self._pin(query, found)
@@ -154,6 +159,12 @@ class ImageLookup:
         if engine is None or (found := await engine.running_image(allocation)) is None:
             return None
         return await self._pin(query, await engine.inventory.with_settings(found))
+
+    async def pinned(self, query: ImageQuery, pin: ImagePin) -> ImagePin | None:
+        """Describe a pinned image anew, if this node has it."""
+        if self.engine is None or (found := await self.engine.inventory.find(query.image, pin)) is None:
+            return None
+        return await self._pin(query, found)
 
     async def has(self, image: str, pin: ImagePin) -> bool:
         """Return whether this node has the pinned image."""
@@ -177,15 +188,17 @@ class ImageLookup:
                 await self.registry(query.at(digest), depth=Depth.ACCESS)
             except OrcaError:
                 digest = ""
-        origin = ImageOrigin(fingerprint=found.fingerprint, node=self._node)
+        origin = ImageOrigin(fingerprint=found.fingerprint, node=self._node, version=found.version)
         pin = ImagePin(digest=digest or CONTENT_PREFIX + found.fingerprint, volumes=found.volumes, origin=origin)
         # A registry may have the same digest for other architectures too.
-        return self._with_architectures(pin, linux_architectures([found.platform])) if pin.is_local else pin
+        return self._storable(pin, linux_architectures([found.platform]) if pin.is_local else ())
 
-    def _with_architectures(self, pin: ImagePin, architectures: tuple[str, ...]) -> ImagePin:
-        """Return the pin with `architectures`, or without any while a node would reject that field."""
-        is_supported = self._egress.state().schema >= SchemaGate.ARCHITECTURES
-        return pin.with_architectures(architectures if is_supported else ())
+    def _storable(self, pin: ImagePin, architectures: tuple[str, ...]) -> ImagePin:
+        """Return the pin with `architectures`, but without the fields that some node would reject."""
+        schema = self._egress.state().schema
+        if pin.origin is not None and schema < SchemaGate.IMAGE_VERSIONS:
+            pin = msgspec.structs.replace(pin, origin=msgspec.structs.replace(pin.origin, version=""))
+        return pin.with_architectures(architectures if schema >= SchemaGate.ARCHITECTURES else ())
 
     async def registry(
         self,
@@ -257,7 +270,8 @@ class ImageLookup:
     async def _query_registry(
         self, query: ImageQuery, credentials: RegistryCredentials | None, platform: str, *, depth: Depth
     ) -> ImagePin:
-        engine, image, reference = self.engine, query.image, parse_reference(query.image)
+        engine = self.engine
+        reference = parse_reference(query.image)
         guard = self._egress.for_registry(query.project, reference.registry) if query.is_confined else None
         if not platform:
             platform = await engine.movable_images.platform() if engine else DEFAULT_PLATFORM
@@ -269,20 +283,36 @@ class ImageLookup:
                 pin = await fetch_pin(reference, credentials, platform, guard)
             else:
                 pin = await self._fetch_pin(query, credentials, platform, guard)
-            return self._with_architectures(pin, pin.architectures)
-        except NotAvailableError as error:
-            if engine is None or (depth is Depth.ROUTINE and isinstance(error.__cause__, RateLimitedError)):
+            return self._storable(pin, pin.architectures)
+        except (ForbiddenError, ImageNotFoundError, NotAvailableError) as error:
+            is_throttled = depth is Depth.ROUTINE and isinstance(error.__cause__, RateLimitedError)
+            if engine is None or is_denial(error) or is_throttled:
                 raise
+            failure = error
+
+        try:
+            return await self._query_engine(engine, query, credentials, depth)
+        except ImageNotFoundError as error:
+            # The engine's error does not tell a refusal from an outage, but it has the better words for an outage.
+            if isinstance(failure, NotAvailableError):
+                raise error from failure
+            raise failure from None
+
+    async def _query_engine(
+        self, engine: "DockerRuntime", query: ImageQuery, credentials: RegistryCredentials | None, depth: Depth
+    ) -> ImagePin:
+        """Resolve a name with the engine's settings: mirrors, proxies, certificates and insecure registries."""
+        image = query.image
         if query.is_confined and (problem := await self._egress.image_problem(query.project, image)):
             raise ForbiddenError(problem, hint=ALLOW_HINT)
-        # The engine has settings of its own: mirrors, proxies, private CAs and insecure registries.
         pin = ImagePin(digest=await engine.images.registry_digest(image, credentials))
         if depth is Depth.PULL and not await self.has(image, pin):
             with trio.move_on_after(ENGINE_PULL_S), suppress(ImageNotFoundError):
                 logins = (credentials,) if credentials else ()
-                await engine.images.pull(f"{reference.repository}@{pin.digest}", logins, lambda _: None)
+                await engine.images.pull(query.at(pin.digest).image, logins, lambda _: None)
         found = await engine.inventory.find(image, pin)
         if found is None:
             return pin
         found = await engine.inventory.with_settings(found)
-        return ImagePin(digest=pin.digest, volumes=found.volumes, origin=ImageOrigin(fingerprint=found.fingerprint))
+        origin = ImageOrigin(fingerprint=found.fingerprint, version=found.version)
+        return self._storable(ImagePin(digest=pin.digest, volumes=found.volumes, origin=origin), ())

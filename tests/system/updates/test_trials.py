@@ -200,6 +200,40 @@ def test_crash_after_the_opening_alerts_and_restores_nothing(cluster, sites):
     comments.check_stored()
 
 
+def responds(host, address):
+    """Return whether Isso responds to a client on `host` at port 8091 of `address`."""
+    fetch = "import sys, urllib.request; urllib.request.urlopen(sys.argv[1], timeout=60)"
+    return host.run("python3", "-c", fetch, f"http://{address}:8091/?uri=/post").code == 0
+
+
+def test_project_with_a_port_on_loopback_is_rehearsed_with_its_names_and_host_files(cluster, sites):
+    comments = sites["comments"]
+    for host in cluster.hosts:
+        host.run("sh", "-ec", "mkdir /srv/keys; echo secret >/srv/keys/key").good()
+    comments.edit("compose.yaml", "expose: .*", 'ports: ["127.0.0.1:8091:8080"]')
+    comments.edit("compose.yaml", "- ./db:/db", "- ./db:/db\n      - /srv/keys:/keys:ro")
+    comments.shell("orca deploy").good()
+    owner = wait_for_protection(comments)
+
+    def open_ports():
+        return [(host, to) for host in cluster.hosts for to in ("127.0.0.1", owner.address) if responds(host, to)]
+
+    assert open_ports() == [(owner, "127.0.0.1")]
+
+    has_files = "grep -q secret /keys/key && ! touch /keys/new"
+    has_name = 'test "$(getent hosts comments-isso-1 | cut -d " " -f 1)" = "$(getent hosts isso | cut -d " " -f 1)"'
+    dies_first = "test $(cat /proc/self/oom_score_adj) = 1000"
+    push_isso(cluster, 5, f"{IN_PRODUCTION} || {{ {has_files} && {has_name} && {dies_first}; }} || exit 1")
+    with no_failed_request(comments):
+        begin_update(comments, "orca updates check comments")
+        while not latest_update(comments).get("ended_at_ms"):
+            assert responds(owner, "127.0.0.1")
+
+    assert latest_update(comments)["phase"] == "done", latest_update(comments)
+    assert open_ports() == [(owner, "127.0.0.1")]
+    assert owner.run("ls", "/srv/keys").out.split() == ["key"]
+
+
 def push_another_major(cluster):
     path = PATH.replace("=", f"={POSTGRES_18}/bin:")
     push_postgres(cluster, layer_of(directories=[POSTGRES_18 / name for name in ("bin", "lib", "share")]), env=[path])

@@ -22,6 +22,7 @@ from node.runtime.docker.ownership import (
 from node.runtime.image_identity import (
     LocalImage,
     declared_healthcheck,
+    declared_version,
     declared_volumes,
     fingerprint,
     fingerprint_of_id,
@@ -254,6 +255,7 @@ def read_image(reply: dict[str, Any]) -> LocalImage:
         layers=layers,
         platform=platform,
         volumes=declared_volumes(config),
+        version=declared_version(config.get("Labels")),
         healthcheck=declared_healthcheck(config),
         entrypoint=tuple(config.get("Entrypoint") or ()),
         command=tuple(config.get("Cmd") or ()),

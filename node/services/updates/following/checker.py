@@ -12,7 +12,7 @@ from consensus.state.following_records import FollowedProject, TagRecord
 from node.core.proposer import Proposer
 from node.services.updates.following import policy
 from node.workloads.images.pin_policy import is_same_image
-from node.workloads.images.tag_resolution import DEFAULT_PLATFORM, Depth, ImageLookup, query_of
+from node.workloads.images.tag_resolution import DEFAULT_PLATFORM, Depth, ImageLookup, is_outage, query_of
 from orca.errors import ImageNotFoundError, NotAvailableError, OrcaError
 from orca.model.architectures import image_architecture
 from orca.model.ids import NodeId, ProjectName, ServiceId
@@ -20,6 +20,7 @@ from orca.model.image_pin import ImagePin, image_of, pin_of
 from orca.model.image_reference import parse_reference
 from orca.model.node import NodeFacts
 from orca.model.spec import ServiceSpec
+from orca.model.units import WallMs
 
 CHECK_S: Final = 300.0
 """An image has to be pulled if only the engine can reach its registry."""
@@ -50,17 +51,57 @@ class TagChecker:
     async def _check_image(self, followed: FollowedProject, specs: list[ServiceSpec]) -> dict[ServiceId, TagRecord]:
         now_ms = self.proposer.clock.wall()
         problem = f"the image could not be fetched within {CHECK_S:g} s"
+        is_refusal = False
         try:
             with trio.move_on_after(CHECK_S):
                 latest = await self._resolve(specs[0], followed.tags.get(specs[0].id))
-                tags = {}
-                for spec in specs:
-                    is_new = await self._is_new(spec, latest)
-                    tags[spec.id] = policy.passed_check(followed, spec, latest, now_ms, is_new=is_new)
-                return tags
+                return {spec.id: await self._compare(followed, spec, latest, now_ms) for spec in specs}
         except OrcaError as error:
             problem = error.message[:PROBLEM_CHARACTERS_MAX]
-        return {spec.id: policy.failed_check(self.proposer.state, spec, problem, now_ms) for spec in specs}
+            is_refusal = not is_outage(error)
+
+        tags = {}
+        for spec in specs:
+            if is_refusal and policy.is_unconfirmed(spec, current_tag(self.proposer.state, spec)):
+                tags[spec.id] = policy.unconfirmed_image(spec, problem, now_ms)
+            else:
+                tags[spec.id] = policy.failed_check(self.proposer.state, spec, problem, now_ms)
+        return tags
+
+    async def _compare(
+        self, followed: FollowedProject, spec: ServiceSpec, latest: ImagePin, now_ms: WallMs
+    ) -> TagRecord:
+        """Return the record of a service whose tag refers to `latest`."""
+        running = pin_of(spec)
+        earlier = current_tag(self.proposer.state, spec)
+        if policy.is_unconfirmed(spec, earlier) and not is_same_image(running, latest):
+            # A loaded image must not be replaced by a stranger's that happens to have its name.
+            described = await self.lookup.pinned(query_of(spec), running)
+            if described is None or described.is_local:
+                return policy.unconfirmed_image(spec, "the tag refers to another one", now_ms)
+
+        is_new = await self._is_new(spec, latest)
+        version = await self._running_version(spec, earlier) if is_new and latest.version else ""
+        return policy.passed_check(followed, spec, latest, now_ms, is_new=is_new, running_version=version)
+
+    async def _running_version(self, spec: ServiceSpec, earlier: TagRecord | None) -> str:
+        """Return the version of the present image. The pin lacks it if an earlier release or the engine has made it."""
+        running = pin_of(spec)
+        if running.version:
+            return running.version
+        if earlier is not None and earlier.new is not None and earlier.new.pin.version:
+            return earlier.new.running_version
+
+        query = query_of(spec)
+        described = await self.lookup.pinned(query, running)
+        if described is not None and described.version:
+            return described.version
+        try:
+            return (await self.lookup.registry(query.at(running.digest), depth=Depth.ARCHITECTURES)).pin.version
+        except ImageNotFoundError as error:
+            if is_outage(error):
+                raise
+            return ""  # a registry may delete a digest that has lost its tag
 
     async def _resolve(self, spec: ServiceSpec, earlier: TagRecord | None) -> ImagePin:
         """Return the image that the tag refers to, with the volumes that it declares."""
@@ -89,7 +130,7 @@ class TagChecker:
         """Return whether `latest` differs from the present image on a platform that the cluster has."""
         running = pin_of(spec)
         platforms = self._platforms()
-        if latest.digest == running.digest or (len(platforms) == 1 and running.fingerprint):
+        if latest.digest == running.digest or running.is_local or (len(platforms) == 1 and running.fingerprint):
             return not is_same_image(running, latest)
 
         earlier = current_tag(self.proposer.state, spec)

@@ -7,6 +7,8 @@ from msgspec.structs import replace
 from consensus.state.cluster import ClusterState
 from consensus.state.following_queries import current_tag, followed_specs, new_images
 from consensus.state.following_records import FollowedProject, NewImage, TagRecord
+from consensus.state.schema_gates import SchemaGate
+from node.services.updates.following.versions import is_downgrade, is_older
 from node.workloads.images.pin_policy import is_same_image
 from orca.model.ids import ProjectName, ServiceId
 from orca.model.image_pin import ImagePin, image_of, pin_of
@@ -18,6 +20,7 @@ from orca.specs.cron_schedule import next_after
 HOUR_MS: Final = 3_600_000
 CHECK_EVERY_MS: Final = 24 * HOUR_MS
 FAILED_CHECK_EVERY_MS: Final = 6 * HOUR_MS
+FAILURES_FOR_NOTICE: Final = 3
 WINDOW_MS: Final = HOUR_MS
 """An update may begin this long after a time of `at`, because projects take turns."""
 SETBACK_PAUSES_MS: Final = (HOUR_MS, 6 * HOUR_MS, 24 * HOUR_MS, 7 * 24 * HOUR_MS)
@@ -46,18 +49,41 @@ def needs_check(state: ClusterState, project: ProjectName, now_ms: WallMs) -> bo
 def failed_check(state: ClusterState, spec: ServiceSpec, problem: str, now_ms: WallMs) -> TagRecord:
     """Return the record of a check that has failed."""
     tag = current_tag(state, spec) or _empty_tag(spec, now_ms)
-    return replace(tag, checked_at_ms=now_ms, problem=problem)
+    tag = replace(tag, checked_at_ms=now_ms, problem=problem)
+    if state.schema < SchemaGate.FAILED_CHECKS:
+        return tag
+
+    failures = tag.failures + 1
+    return replace(
+        tag, failures=failures, failing_at_ms=now_ms if failures == FAILURES_FOR_NOTICE else tag.failing_at_ms
+    )
+
+
+def unconfirmed_image(spec: ServiceSpec, reason: str, now_ms: WallMs) -> TagRecord:
+    """Return the record of a local image that its registry does not offer. That is normal, so it is no failure."""
+    return replace(_empty_tag(spec, now_ms), problem=f"its registry does not confirm the running image ({reason})")
+
+
+def is_unconfirmed(spec: ServiceSpec, tag: TagRecord | None) -> bool:
+    """Return whether `spec` has a local image that no check has found in its registry yet."""
+    return pin_of(spec).is_local and (tag is None or tag.latest is None)
 
 
 def passed_check(
-    followed: FollowedProject, spec: ServiceSpec, latest: ImagePin, now_ms: WallMs, *, is_new: bool
+    followed: FollowedProject,
+    spec: ServiceSpec,
+    latest: ImagePin,
+    now_ms: WallMs,
+    *,
+    is_new: bool,
+    running_version: str = "",
 ) -> TagRecord:
     """Return the record of a check that found `latest`, which `is_new` if the cluster would run other content."""
     tag = replace(_empty_tag(spec, now_ms), latest=latest)
     if not is_new:
         return tag
 
-    fresh = NewImage(pin=latest, seen_at_ms=now_ms, behind_since_ms=now_ms)
+    fresh = NewImage(pin=latest, seen_at_ms=now_ms, behind_since_ms=now_ms, running_version=running_version)
     earlier = followed.tags.get(spec.id)
     if earlier is None or earlier.new is None or (earlier.image, earlier.running) != (tag.image, tag.running):
         return replace(tag, new=fresh)
@@ -66,7 +92,8 @@ def passed_check(
     if is_same_image(waiting.pin, latest):
         # A registry may delete a digest that has lost its tag, so the newer one is safer.
         return replace(tag, new=replace(waiting, pin=latest) if followed.setbacks else waiting)
-    if followed.refusal(waiting.pin):
+    is_withdrawn = is_older(latest.version, waiting.pin.version)
+    if followed.refusal(waiting.pin) or is_withdrawn or is_older(waiting.pin.version, waiting.running_version):
         return replace(tag, new=fresh)
     if _keeps_its_turn(spec, waiting) and not followed.setbacks:
         return replace(tag, new=waiting)
@@ -101,6 +128,8 @@ def planned_update(
         setting = state.services[service].spec.updates
         if setting is None or setting.mode is not UpdateMode.AUTO:
             continue
+        if is_downgrade(state.services[service], image):
+            continue  # an older program may not understand the data, and the tag may have moved by mistake
         if followed.tags[service].problem:
             return None  # the image may have been withdrawn
         images[service] = image

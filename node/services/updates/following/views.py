@@ -5,7 +5,8 @@ from consensus.state.following_queries import current_tag, updater_limit, why_no
 from consensus.state.records import ServiceRecord
 from consensus.state.releases import services_of
 from consensus.state.update_queries import running_update
-from node.services.updates.following.policy import PlannedUpdate
+from node.services.updates.following.policy import PlannedUpdate, is_unconfirmed
+from node.services.updates.following.versions import is_downgrade
 from node.workloads.images.pin_policy import previous_of
 from orca.backup_times import format_time
 from orca.model.ids import ProjectName
@@ -63,7 +64,7 @@ def _describe(state: ClusterState, record: ServiceRecord, now_ms: WallMs) -> tup
     update = running_update(state, spec.project)
     if update is not None and (spec.id in update.images or update.is_shut):
         return ImageState.UPDATING, f"updating: {UPDATE_STEPS[update.phase]}"
-    if reason := why_not_followed(record):
+    if reason := why_not_followed(state, record):
         return ImageState.NOT_FOLLOWED, f"not followed: {reason}"
 
     tag = current_tag(state, spec)
@@ -71,11 +72,25 @@ def _describe(state: ClusterState, record: ServiceRecord, now_ms: WallMs) -> tup
         stale = f"; not checked again: {tag.problem}" if tag.problem else ""
         if refusal := state.followed[spec.project].refusal(tag.new.pin):
             return ImageState.REFUSED, f"refused: {refusal}{stale}"
-        return ImageState.PENDING, f"new for {_age(tag.new.seen_at_ms, now_ms)}{stale}"
+        text = (
+            f"new for {_age(tag.new.seen_at_ms, now_ms)}{version_change(tag.new.running_version, tag.new.pin.version)}"
+        )
+        if is_downgrade(record, tag.new):
+            text += f"; it is older, so only `orca updates apply {spec.project}` applies it"
+        return ImageState.PENDING, text + stale
 
+    if tag is not None and is_unconfirmed(spec, tag) and not tag.failures:
+        return ImageState.NOT_FOLLOWED, f"not followed: {tag.problem}"
     if tag is None or tag.problem:
         return ImageState.NOT_CHECKED, "not checked yet" if tag is None else f"not checked: {tag.problem}"
     return ImageState.UNCHANGED, f"unchanged for {_age(previous_of(state, spec).since_ms, now_ms)}"
+
+
+def version_change(before: str, after: str) -> str:
+    """Return the versions of two images as a remark in parentheses; empty if the second has none."""
+    if not after:
+        return ""
+    return f" (version {after})" if before in {"", after} else f" (version {before} to {after})"
 
 
 def _age(since_ms: int, now_ms: WallMs) -> str:

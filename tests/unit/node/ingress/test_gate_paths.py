@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from node.core.observed_state import ObservedTable
 from node.ingress.gate.dialing import Path
 from node.ingress.gate.messages import Destination
-from node.ingress.gate.table_builder import build_table
+from node.ingress.gate.table_builder import build_table, loopback_entrances
 from orca.model.allocation import DesiredStatus
 from orca.model.spec import PortSpec, ServiceMode
 from tests.support.consensus.scheduler.failover_world import FailoverWorld, app
@@ -66,3 +66,24 @@ def test_connection_ends_with_its_epoch_although_the_former_owner_lives(step, is
     group = standby.world.group
     standby.world.state.failover["shop"] = replace(group, epoch=group.epoch + step)
     assert link.is_outdated(standby.table()) is is_outdated
+
+
+def test_port_on_loopback_is_open_only_beside_its_replica_and_stays_while_that_is_replaced():
+    port = PortSpec(port=80, host_port=7000, host_ip="127.0.0.1")
+    world = FailoverWorld.running(replace(app(), ports=(port,), relayed_ports=(7000,)), schema=7)
+    owner = world.group.owner
+    standby = world.group.standbys[0]
+
+    def entrances(node, present=()):
+        table = build_table(world.state, ObservedTable(), node, lambda _: (), {})
+        assert table.destination_of(7000, "127.0.0.1") is None
+        return loopback_entrances(world.state, table, node, present)
+
+    opened = entrances(owner)
+    assert [(entrance.host, entrance.port) for entrance in opened] == [("127.0.0.1", 7000)]
+    assert entrances(standby, opened) == []
+
+    (placed,) = world.state.allocations_of("shop/web")
+    world.state.allocations[placed.id] = replace(placed, desired=DesiredStatus.STOPPED)
+    assert entrances(owner, opened) == opened
+    assert entrances(standby) == []

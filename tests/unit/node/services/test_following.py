@@ -9,11 +9,14 @@ from consensus.state.commands.following import RecordTags, SkipImages
 from consensus.state.following_queries import new_images, updater_limit
 from consensus.state.records import ApiTokenRecord
 from consensus.state.update_records import UpdateRecord
+from node.runtime.image_identity import declared_version
 from node.services.updates.announcements import announcements
 from node.services.updates.following import policy
 from node.services.updates.following.checker import TagChecker
+from node.services.updates.following.versions import is_older
 from node.services.updates.following.views import image_views
 from node.workloads.images.tag_resolution import RegistryResult
+from orca.errors import ImageNotFoundError, NotAvailableError
 from orca.model.image_pin import ImagePin, pin_of, with_pin
 from orca.model.roles_and_ca_states import ApiRole
 from orca.model.spec import ImageOrigin
@@ -26,8 +29,8 @@ DAY = 24 * HOUR
 WEB = "default/web"
 
 
-def pin(name, content=None):
-    return ImagePin(digest=f"sha256:{name}", origin=ImageOrigin(fingerprint=content or name))
+def pin(name, content=None, version=""):
+    return ImagePin(digest=f"sha256:{name}", origin=ImageOrigin(fingerprint=content or name, version=version))
 
 
 def spec(image="old", name="web", **setting):
@@ -35,9 +38,9 @@ def spec(image="old", name="web", **setting):
 
 
 class Project(Cluster):
-    def __init__(self, *specs):
+    def __init__(self, *specs, schema=6):
         super().__init__()
-        self.state.schema = 6
+        self.state.schema = schema
         self.at_ms = 100 * DAY
         self.put(*specs)
 
@@ -50,6 +53,32 @@ class Project(Cluster):
         self.store(
             {service: policy.passed_check(followed, running, image, self.at_ms, is_new=image != pin_of(running))}
         )
+
+    async def check(self, latest, known=(), pinned=None):
+        """Check the tag, which refers to the pin or fails with the error `latest`. The registry has `known` too."""
+
+        async def registry(query, **_):
+            if isinstance(latest, Exception):
+                raise latest
+            digest = query.image.partition("@")[2] or latest.digest
+            for image in (latest, *known):
+                if image.digest == digest:
+                    return RegistryResult(image)
+            raise ImageNotFoundError("not found")
+
+        async def find_pinned(*_):
+            return pinned
+
+        async def commit(command):
+            assert not self.apply(command).error
+
+        self.at_ms += HOUR
+        proposer = SimpleNamespace(state=self.state, clock=SimpleNamespace(wall=lambda: self.at_ms), commit=commit)
+        lookup = SimpleNamespace(registry=registry, pinned=find_pinned, remember=lambda *_: None)
+        await TagChecker(proposer, lookup, dict).check("default")
+
+    def news(self):
+        return {(announced.at_ms, announced.text) for announced in announcements(self.state)}
 
     def due_in(self, doubted_ms=0):
         planned = policy.planned_update(self.state, "default", self.at_ms, doubted_ms)
@@ -219,3 +248,112 @@ def test_notify_announces_each_image_once_and_applies_none():
         news.update((announced.topic, announced.at_ms) for announced in announcements(project.state))
     assert len(news) == 2
     assert project.due_in() is None
+
+
+@pytest.mark.parametrize(
+    ("older", "newer"),
+    [
+        ("1.9.0", "1.10.0"),
+        ("v1.2.3", "1.2.4"),
+        ("15", "16.1"),
+        ("2.0.0-rc.2", "2.0.0-rc.10"),
+        ("2.0.0-beta.9", "2.0.0-rc.1"),
+        ("3.13.0a4", "3.13.0"),
+        ("4.0.9-ls99", "4.0.9-ls140"),
+        ("16.3-bookworm", "16.4-alpine"),
+        ("1:11.4.2+maria", "1:11.4.3+maria"),
+        ("version-1.2", "version-1.3"),
+        ("20240901", "20241001"),
+        ("RELEASE.2024-09-22T00-33-43Z", "RELEASE.2024-10-02T17-50-41Z"),
+    ],
+)
+def test_versions_are_ordered_by_their_numbers(older, newer):
+    assert is_older(older, newer)
+    assert not is_older(newer, older)
+
+
+@pytest.mark.parametrize(
+    ("first", "second"),
+    [("main", "1.0"), ("", "1.0"), ("3f2a1bc", "9e0d2aa"), ("sha-1234567", "sha-7654321"), ("1.2", "1.2.5")],
+)
+def test_names_and_hashes_have_no_order(first, second):
+    assert not is_older(first, second)
+    assert not is_older(second, first)
+
+
+def test_version_is_not_that_of_the_base_image_or_any_text():
+    ubuntu = {"org.opencontainers.image.ref.name": "ubuntu", "org.opencontainers.image.version": "24.04"}
+    assert declared_version(ubuntu) == ""
+    assert declared_version(ubuntu | {"org.label-schema.version": "3.1"}) == "3.1"
+    assert declared_version({"version": "1\nrun this"}) == ""
+
+
+@pytest.mark.parametrize("is_in_pin", [True, False])
+async def test_older_version_waits_for_the_user_and_gives_way_to_a_newer_one(is_in_pin):
+    running = pin("old", version="1.10")
+    project = Project(with_pin(spec(wait_s=0), running if is_in_pin else pin("old")), schema=7)
+
+    await project.check(pin("back", version="1.9"), known=[running])
+    assert project.due_in() is None
+    assert "(version 1.10 to 1.9); it is older, so only `orca updates apply default`" in project.text()
+    assert WEB in new_images(project.state, "default")
+    ((_, text),) = project.news()
+    assert "web:1 has moved to an older image (version 1.10 to 1.9)" in text
+
+    await project.check(pin("new", version="1.11"))
+    assert project.due_in() == 0
+    project.end_update(is_at_fault=True)
+    assert "default/web: web:1 (version 1.10 to 1.11)" in str(project.news())
+
+
+async def test_tag_that_returns_to_an_earlier_image_is_older_without_any_label():
+    project = Project(spec("first", wait_s=0), schema=7)
+    project.put(spec("second", wait_s=0))
+    await project.check(pin("first"))
+    assert project.due_in() is None
+
+
+async def test_checks_that_keep_failing_send_one_notice_for_the_project():
+    project = Project(spec(), spec(name="db"), schema=7)
+    counts = []
+    news = set()
+    for _ in range(5):
+        await project.check(NotAvailableError("no route"))
+        news |= project.news()
+        counts.append(len(news))
+    assert counts == [0, 0, 1, 1, 1]
+    assert "db:1 cannot be checked" in str(news)
+
+    await project.check(pin("old"))
+    assert not project.news()
+
+
+async def test_nothing_new_is_stored_until_every_node_is_upgraded():
+    project = Project(spec())
+    await project.check(NotAvailableError("no route"))
+    assert project.state.followed["default"].tags[WEB].failures == 0
+
+
+LOCAL = ImagePin(digest="content:old", origin=ImageOrigin(fingerprint="old"))
+
+
+@pytest.mark.parametrize("has_moved_already", [False, True])
+async def test_pulled_image_with_a_local_pin_is_followed_once_its_registry_confirms_it(has_moved_already):
+    project = Project(with_pin(spec(wait_s=0), LOCAL), schema=7)
+    await project.check(NotAvailableError("no route"))
+    assert project.text() == "not checked: no route"
+
+    if not has_moved_already:
+        await project.check(pin("old"))
+        assert project.text().startswith("unchanged")
+    await project.check(pin("new"), pinned=pin("old") if has_moved_already else None)
+    assert project.due_in() == 0
+
+
+@pytest.mark.parametrize("latest", [pin("strangers"), ImageNotFoundError("not found")])
+async def test_loaded_image_is_never_replaced_by_another_of_its_name(latest):
+    project = Project(with_pin(spec(wait_s=0), LOCAL), schema=7)
+    for _ in range(4):
+        await project.check(latest, pinned=LOCAL)
+    assert project.text().startswith("not followed: its registry does not confirm")
+    assert (project.due_in(), project.news()) == (None, set())

@@ -379,3 +379,26 @@ async def test_restrictions_last_as_long_as_the_data():
     assert list(world.state.project_copies) == ["pr"]
     world.order(RemoveVolume, volume="pr/data", removal="r", nodes=())
     assert world.state.project_copies == {}
+
+
+@pytest.mark.parametrize(
+    ("source", "read_only", "is_kept"),
+    [
+        ("/srv/keys", True, True),
+        ("/etc/localtime", False, True),
+        ("/run/secrets/key", True, True),
+        ("/srv/cache", False, False),
+        ("/var/run/docker.sock", True, False),
+        ("/run/mysqld", True, False),
+        ("/proc", True, False),
+        ("/", True, False),
+    ],
+)
+def test_only_a_rehearsal_reads_the_files_of_the_host(source, read_only, is_kept):
+    spec = replace(WEB, mounts=(MountSpec(kind=MountKind.BIND, source=source, target="/x", read_only=read_only),))
+    assert not confined(spec, PreviewRecord(source="shop", is_rehearsal=True)).mounts
+
+    rehearsal = PreviewRecord(source="shop", is_rehearsal=True, keeps_binds=True)
+    spec = confined(spec, rehearsal)
+    assert [(mount.read_only, mount.is_data) for mount in spec.mounts] == [(True, False)] * is_kept
+    assert confined(spec, rehearsal) == spec

@@ -11,6 +11,8 @@ from consensus.state.handlers.restore_goals import revisions_for_goals
 from consensus.state.handlers.results_and_validation import CommandRejected
 from consensus.state.handlers.rollbacks import roll_back_service
 from consensus.state.restore_records import ServiceGoal
+from consensus.state.schema import schema_of_spec
+from node.network.firewall.port_decisions import served_ports
 from node.services.spec_adaptation import (
     adaptation_notes,
     with_append_only_setting,
@@ -19,8 +21,10 @@ from node.services.spec_adaptation import (
 )
 from orca.model.image_pin import ImagePin, with_pin
 from orca.model.node import HeldPort
+from orca.model.published_ports import public_relays_of
 from orca.model.redis_server import replies_from_memory
 from orca.model.spec import ImageOrigin
+from orca.model.updates.setting import UpdateSetting
 from orca.specs.reader_types import FileAccess
 from orca.specs.service_validation import find_limit_faults
 from orca.specs.text_loader import read_text
@@ -65,6 +69,41 @@ def relayed(world, spec, *, is_confined=False, **first_node):
 )
 def test_failover_relays_the_tcp_ports_that_are_open_to_everyone(world, ports, ingress, expected):
     assert relayed(world, spec_of(ports=ports, **{"x-orca": {"ingress": ingress}})) == expected
+
+
+@pytest.mark.parametrize(
+    ("ports", "expected"),
+    [
+        (["127.0.0.1:8080:80", "127.0.0.9:81:81", "[::1]:82:82"], (81, 82, 8080)),
+        (["127.0.0.1:8080:80", "[::1]:8080:80"], (8080,)),
+        (["127.0.0.1:8080:80", "10.0.0.1:8080:80"], ()),
+        (["127.0.0.1:8080:80", "[::]:8080:80"], ()),
+        (["127.0.0.1:8080:80", "127.0.0.2:8080:81"], ()),
+        (["127.0.0.1:80:80", "127.0.0.1:53:53/udp"], ()),
+    ],
+)
+def test_port_on_loopback_is_relayed_but_never_in_public(ports, expected):
+    world = FailoverWorld.running(schema=7)
+    spec = spec_of(ports=ports)
+    spec = replace(spec, relayed_ports=relayed(world, spec))
+    assert spec.relayed_ports == expected
+    assert (schema_of_spec(spec) == 7) == bool(expected)
+    assert not public_relays_of(spec)
+    assert not served_ports([spec])
+    assert "every node" not in "".join(adaptation_notes(world.state, [spec]))
+    assert relayed(FailoverWorld.running(schema=6), spec) == ()
+
+
+def test_same_file_leaves_the_port_on_loopback_that_an_earlier_release_gave_to_docker():
+    spec = spec_of(ports=["127.0.0.1:8080:80"])
+    world = FailoverWorld.running(spec, schema=7)
+    assert relayed(world, spec) == ()
+    assert relayed(world, replace(spec, updates=UpdateSetting())) == (8080,)
+
+    world.stop(spec.id)
+    assert relayed(world, spec) == (8080,)
+    world.put(replace(spec, relayed_ports=(8080,)))
+    assert relayed(world, spec) == (8080,)
 
 
 def test_web_ports_are_shared_without_failover_if_docker_could_not_publish_them(world):

@@ -30,7 +30,7 @@ def obstacles(world, spec):
     ("keys", "words"),
     [
         ({}, "no way in"),
-        ({"ports": ["127.0.0.1:8080:80"]}, "bound to 127.0.0.1"),
+        ({"ports": ["10.0.0.1:8080:80"]}, "bound to 10.0.0.1"),
         ({"ports": ["53:53/udp"]}, "UDP port 53"),
         ({"ports": ["22:22"], "x-orca": {"ingress": {"unheld_ports": 22}}}, "unheld_ports"),
         ({"network_mode": "host"}, "network_mode: host"),

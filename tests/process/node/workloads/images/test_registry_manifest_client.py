@@ -3,7 +3,9 @@
 import hashlib
 import json
 import threading
+from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from urllib.parse import unquote
 
 import pytest
 
@@ -17,8 +19,10 @@ def sha256(content):
     return f"sha256:{hashlib.sha256(content).hexdigest()}"
 
 
+BEARER = 'Bearer realm="{}",service="test"'
+VERSION = {"org.opencontainers.image.version": "1.2"}
 CONFIG = json.dumps({"rootfs": {"diff_ids": []}, "config": {"Volumes": {"data/": {}}}}).encode()
-MANIFEST = json.dumps({"config": {"digest": sha256(CONFIG)}}).encode()
+MANIFEST = json.dumps({"config": {"digest": sha256(CONFIG)}, "annotations": VERSION}).encode()
 DOCUMENTS = {"1": MANIFEST, "html": b"<html>", sha256(CONFIG): CONFIG, sha256(b"other"): MANIFEST}
 LOGIN = RegistryCredentials(username="u", password="p")
 
@@ -31,8 +35,13 @@ class Registry(BaseHTTPRequestHandler):
             super().handle()
 
     def do_GET(self):
-        if self.path == "/token?service=test&scope=pull":
-            self.respond(200 if self.headers["authorization"] == "Basic dTpw" else 401, b'{"token": "t"}')
+        self.server.authorizations.append(self.headers["authorization"])
+        if self.server.moved_to:
+            self.respond(307, b"")
+        elif self.path.startswith("/token?"):
+            is_allowed = self.server.is_public or self.headers["authorization"] == "Basic dTpw"
+            is_complete = "service=test" in self.path and "scope=repository:web:pull" in unquote(self.path)
+            self.respond(200 if is_allowed and is_complete else 401, b'{"token": "t"}')
         elif self.headers["authorization"] != "Bearer t":
             self.respond(401, b"")
         else:
@@ -41,22 +50,68 @@ class Registry(BaseHTTPRequestHandler):
 
     def do_POST(self):
         form = self.rfile.read(int(self.headers["content-length"]))
+        self.server.authorizations.append(form)
         self.respond(200 if b"refresh_token=r&" in form else 401, b'{"access_token": "t"}')
 
     def respond(self, status, body):
         self.send_response_only(status)
         realm = f"http://{self.headers['host']}/token"
-        self.send_header("www-authenticate", f'Bearer realm="{realm}",service="test",scope="pull"')
+        for challenge in self.server.challenges:
+            self.send_header("www-authenticate", challenge.format(realm))
+        self.send_header("location", f"http://{self.server.moved_to}{self.path}")
         self.end_headers()
         self.wfile.write(body)
 
 
+@contextmanager
+def running(challenges=(BEARER + ',scope="pull"',), *, is_public=False, moved_to=""):
+    with ThreadingHTTPServer(("127.0.0.1", 0), Registry) as server:
+        server.address = f"127.0.0.1:{server.server_port}"
+        server.challenges = challenges
+        server.is_public = is_public
+        server.moved_to = moved_to
+        server.authorizations = []
+        threading.Thread(target=server.serve_forever, args=(0.01,)).start()
+        try:
+            yield server
+        finally:
+            server.shutdown()
+
+
 @pytest.fixture(scope="module")
 def repository():
-    with ThreadingHTTPServer(("127.0.0.1", 0), Registry) as server:
-        threading.Thread(target=server.serve_forever).start()
-        yield f"127.0.0.1:{server.server_port}/web"
-        server.shutdown()
+    with running() as server:
+        yield f"{server.address}/web"
+
+
+@pytest.mark.parametrize(
+    "challenges",
+    [
+        [BEARER],
+        [BEARER + ',scope="*",Basic realm="http://127.0.0.1:1/v2",service="other"'],
+        ['Basic realm="Bearer, please"', BEARER],
+        ['bearer Service=test, Realm="{}"'],
+    ],
+)
+async def test_token_is_fetched_however_the_registry_asks_for_it(challenges):
+    with running(challenges) as server:
+        pin = await fetch_pin(parse_reference(f"{server.address}/web:1"), LOGIN, "linux/amd64")
+    assert (pin.digest, pin.version) == (sha256(MANIFEST), "1.2")
+
+
+@pytest.mark.parametrize("login", [LOGIN, RegistryCredentials(identity_token="r")])
+async def test_redirect_to_another_registry_is_followed_without_the_login(login):
+    with running(is_public=True) as target, running(moved_to=target.address) as front:
+        pin = await fetch_pin(parse_reference(f"{front.address}/web:1"), login, "linux/amd64")
+    assert pin.digest == sha256(MANIFEST)
+    assert set(target.authorizations) == {None, "Bearer t"}
+    assert set(front.authorizations) == {None}
+
+
+async def test_password_is_not_sent_for_an_unknown_scheme():
+    with running(["Negotiate"]) as server, pytest.raises(ForbiddenError):
+        await fetch_pin(parse_reference(f"{server.address}/web:1"), LOGIN, "linux/amd64")
+    assert set(server.authorizations) == {None}
 
 
 @pytest.mark.parametrize("login", [LOGIN, RegistryCredentials(identity_token="r")])

@@ -4,6 +4,7 @@ import msgspec
 from msgspec.structs import replace
 
 from consensus.state.commands.base import SCHEMA
+from consensus.state.preview_records import PreviewRecord
 from node.network.dns.names import parse_name, search_domain
 from node.network.dns.resolver import Resolver, Unresolved
 from node.network.dns.snapshot import DnsSnapshot
@@ -12,6 +13,7 @@ from node.runtime.network_attachment_types import Attachment
 from orca.model.allocation import Phase
 from orca.model.connectivity import with_network
 from orca.model.ids import ProjectName
+from orca.model.spec import ServiceMode
 from tests.support.consensus.desired_state import make_spec
 from tests.unit.node.network.test_service_directory import HERE, Seen
 
@@ -176,3 +178,17 @@ def test_restarted_daemon_answers_from_the_snapshot_until_it_has_fresh_state():
 def test_compose_name_of_a_single_replica_survives_redeploys():
     seen = Names(make_spec())
     assert seen.search("default-web-1") == seen.service("default/web")
+
+
+def test_names_of_the_source_lead_to_the_previews_own_services():
+    seen = Names(
+        make_spec("db", project="shop"),
+        make_spec("db", project="pr"),
+        make_spec("web", project="pr", mode=ServiceMode.GLOBAL),
+    )
+    seen.world.state.project_copies["pr"] = PreviewRecord(source="shop")
+    (caller,) = (seen.address(replica.id) for replica in seen.replicas("pr/web") if replica.node == HERE)
+
+    for name in ("shop-db-1", "shop_db_1", "db.default.shop.orca.internal", "shop-db-1.default.shop.orca.internal"):
+        assert seen.resolve(name, caller) == seen.service("pr/db")
+    assert seen.search("shop-db-1", "shop") == seen.service("shop/db")
