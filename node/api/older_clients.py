@@ -78,6 +78,9 @@ ADDED_FIELDS: Final[dict[Release, dict[type[msgspec.Struct], str]]] = {
         FailoverSpec: "is_strict",
         PostgresSpec: "is_strict",
     },
+    (0, 6): {
+        ImageOrigin: "version",
+    },
 }
 ADDED_VALUES: Final[dict[Release, dict[type[enum.Enum], str]]] = {
     (0, 1): {

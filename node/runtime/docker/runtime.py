@@ -4,6 +4,7 @@ import math
 from collections import ChainMap
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, aclosing, asynccontextmanager, suppress
+from functools import partial
 from pathlib import Path
 from types import MappingProxyType
 from typing import Any, BinaryIO, Final, TypeAlias, TypeVar
@@ -94,6 +95,7 @@ from orca.errors import (
     RuntimeUnavailableError,
 )
 from orca.model.allocation import Endpoint
+from orca.model.connectivity import is_isolated
 from orca.model.core_api_view import ImageBuild, MountSpace
 from orca.model.ids import AllocationId, ClusterId, NodeId, ServiceId
 from orca.model.image_pin import image_of, pin_of
@@ -489,7 +491,8 @@ class DockerRuntime:
             if self._names is not None and self._networks.allow_discovery(names):
                 spec = workload.spec
                 body["HostConfig"].update(resolver_body(await self._names.resolving(spec.project, spec.networks), spec))
-                await trio.to_thread.run_sync(self._resolv_conf.mount, workload.allocation, body["HostConfig"])
+                mount_file = partial(self._resolv_conf.mount, is_isolated=is_isolated(spec))
+                await trio.to_thread.run_sync(mount_file, workload.allocation, body["HostConfig"])
             if self._cluster_network is not None:
                 await self._cluster_network.prepare_start(workload.spec.project)
             try:

@@ -2,6 +2,9 @@
 
 Other clients need `ndots`, or Docker would resolve local names itself, to container addresses. But once Docker knows of
 that option it passes on no bare name. So the option is only in this file, which is mounted over Docker's.
+
+On internal networks, such as those of a preview, Debian 12's Docker passes on no name at all. There, the file lists
+this node after Docker, so that a client can reach the services on other hosts.
 """
 
 import contextlib
@@ -26,19 +29,22 @@ class ResolvConfFiles:
         self._directory = None if directory is None else directory.absolute()
         self._is_usable = not _SELINUX.exists()  # the file would lack the container's label
 
-    def mount(self, allocation: AllocationId, host: dict[str, Any]) -> None:
+    def mount(self, allocation: AllocationId, host: dict[str, Any], *, is_isolated: bool = False) -> None:
         """Move `ndots` from the host configuration `host` to a mounted file, unless that is impossible."""
         options = host.get("DnsOptions", ())
+        next_servers = host.get("Dns", ())[:1] if is_isolated else ()
+        if not (options or next_servers):
+            return
         binds = (one.split(":")[1] for one in host.get("Binds", ()))
         targets = {*(one["Target"] for one in host["Mounts"]), *binds, *host.get("Tmpfs", ())}
-        if self._directory is None or not self._is_usable or not options or targets & {TARGET, "/etc"}:
+        if self._directory is None or not self._is_usable or targets & {TARGET, "/etc"}:
             return
         path = self._directory / allocation
-        lines = (
-            f"search {' '.join(host['DnsSearch'])}",
-            f"nameserver {_EMBEDDED_RESOLVER}",
-            f"options {' '.join(options)}",
-        )
+        lines = [f"nameserver {server}" for server in (_EMBEDDED_RESOLVER, *next_servers)]
+        if domains := host.get("DnsSearch"):
+            lines.insert(0, f"search {' '.join(domains)}")
+        if options:
+            lines.append(f"options {' '.join(options)}")
         try:
             self._directory.mkdir(mode=0o700, exist_ok=True)
             path.write_text("\n".join(lines) + "\n")
