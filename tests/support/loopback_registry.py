@@ -185,6 +185,7 @@ class WatchedRegistry:
     address: str = ""
     requests: list[tuple[str, str]] = field(default_factory=list)
     is_limited: bool = False
+    admits_only_docker: bool = False
 
 
 @contextmanager
@@ -197,6 +198,9 @@ def watched_registry(registry: str) -> Iterator[WatchedRegistry]:
             watched.requests.append((self.command, self.path))
             if watched.is_limited:
                 self.send_error(429)
+                return
+            if watched.admits_only_docker and "python" in self.headers["user-agent"]:
+                self.send_error(403)
                 return
             with contextlib.closing(HTTPConnection(registry, timeout=30)) as connection:
                 accepted = ", ".join(self.headers.get_all("accept", []))

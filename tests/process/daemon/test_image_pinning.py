@@ -346,6 +346,10 @@ def test_followed_tag_costs_one_head_and_only_the_clusters_platform_counts(node,
         assert "rate limit" in limited["text"]
         watched.is_limited = False
 
+        watched.admits_only_docker = True
+        assert check()["state"] == "unchanged"
+        watched.admits_only_docker = False
+
         tag_manifest_list(registry, app, {own: two})
         assert "due at" in node.cli("updates", "check").good().out
         assert "refused: skipped by" in node.cli("updates", "skip", app.project).good().out
