@@ -80,6 +80,7 @@ ADDED_FIELDS: Final[dict[Release, dict[type[msgspec.Struct], str]]] = {
     },
     (0, 6): {
         FailoverSpec: "disposable",
+        ImageOrigin: "version",
     },
 }
 ADDED_VALUES: Final[dict[Release, dict[type[enum.Enum], str]]] = {

@@ -15,7 +15,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from tests.support import tour
-from tests.support.apps.failover import failover_view
+from tests.support.apps.failover import failover_view, wait_for_protection
 from tests.support.apps.small_projects import FileStore
 from tests.support.hosts.cluster import member_state, running_cluster, wait_for
 from tests.support.hosts.engines import current_docker

@@ -4,6 +4,7 @@ import msgspec
 from msgspec.structs import replace
 
 from consensus.state.commands.base import SCHEMA
+from consensus.state.preview_records import PreviewRecord
 from node.network.dns.names import parse_name, search_domain
 from node.network.dns.resolver import Resolver, Unresolved
 from node.network.dns.snapshot import DnsSnapshot
@@ -12,6 +13,7 @@ from node.runtime.network_attachment_types import Attachment
 from orca.model.allocation import Phase
 from orca.model.connectivity import with_network
 from orca.model.ids import ProjectName
+from orca.model.spec import ServiceMode
 from tests.support.consensus.desired_state import make_spec
 from tests.unit.node.network.test_service_directory import HERE, Seen
 
@@ -191,3 +193,17 @@ def test_only_replica_finds_itself_by_the_service_name_before_it_is_ready():
 
     assert seen.search(name, client=own) == seen.resolve(name, own) == [own]
     assert seen.search(name) == seen.service(replica.service)
+
+
+def test_names_of_the_source_lead_to_the_previews_own_services():
+    seen = Names(
+        make_spec("db", project="shop"),
+        make_spec("db", project="pr"),
+        make_spec("web", project="pr", mode=ServiceMode.GLOBAL),
+    )
+    seen.world.state.project_copies["pr"] = PreviewRecord(source="shop")
+    (caller,) = (seen.address(replica.id) for replica in seen.replicas("pr/web") if replica.node == HERE)
+
+    for name in ("shop-db-1", "shop_db_1", "db.default.shop.orca.internal", "shop-db-1.default.shop.orca.internal"):
+        assert seen.resolve(name, caller) == seen.service("pr/db")
+    assert seen.search("shop-db-1", "shop") == seen.service("shop/db")
