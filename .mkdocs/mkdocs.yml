@@ -41,6 +41,7 @@ nav:
   - "Guides: data":
       - data-protection.md
       - failover.md
+      - apps.md
       - witness.md
       - pool.md
       - restore.md

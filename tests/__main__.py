@@ -25,6 +25,8 @@ from tests.support import constraints, failure_logs, lengths, results, schedule
 from tests.support.background import Background
 from tests.support.junit import Counts, failure_reasons, read_counts, slowest_files
 from tests.support.paths import ROOT
+from tests.system.apps import results as app_results
+from tests.system.apps import table as apps_table
 
 NIGHTLY = {
     "ORCA_SIM_SEEDS": "1000",
@@ -52,7 +54,7 @@ NIGHTLY = {
 }
 """The variables from which tests read their length, with the values that `--nightly` gives them."""
 LONG_TEST_S = 4 * 3600
-"""The limit for one nightly or guest test."""
+"""The limit for one nightly test, or one of a stage that runs on request."""
 SLOW_TEST_S = 900
 """The limit for a test that shares the cores with the rest of a run. Its own waits should fail first and give their
 reason. The limit for a test that runs by itself is in pyproject.toml."""
@@ -79,7 +81,7 @@ class Tier:
     name: str
     paths: str
     workers: int
-    markers: str = "not alone and not guests"
+    markers: str = "not alone and not guests and not apps"
 
 
 @dataclass(frozen=True)
@@ -112,6 +114,9 @@ SYSTEM = Tier("system", "tests/system", 2)
 ALONE = Tier("alone", "tests/system", 0, "alone")
 TIERS = (UNIT, PROCESS, SYSTEM, ALONE)
 GUESTS = Tier("guests", "tests/system/guests", 0, "guests")
+APPS = Tier("apps", "tests/system/apps", 0, "apps")
+ON_REQUEST = (GUESTS, APPS)
+"""The stages that run only if `--only` names them."""
 
 
 def names_paths(options):
@@ -164,10 +169,10 @@ def select(options):
     elif run_length(options) == lengths.MEDIUM:
         tiers = [tier for tier in tiers if tier is not ALONE]  # CI has no time for such scenarios
 
-    if "guests" in only:
-        tiers.append(GUESTS)
+    if requested := [tier for tier in ON_REQUEST if tier.name in only]:
+        tiers += requested
     elif tiers and names_paths(options):
-        tiers = [Tier("tests", "tests", 0, "not guests")]  # named paths replace those of every tier
+        tiers = [Tier("tests", "tests", 0, "not guests and not apps")]  # named paths replace those of every tier
     return checks, tiers
 
 
@@ -177,7 +182,7 @@ def pytest_command(tier, options):
     command.append(f"--length={run_length(options)}")
     if tier.workers:
         command += ["-n", str(tier.workers), "--dist", "loadfile", "--no-loadscope-reorder"]
-    if options.nightly or tier is GUESTS:
+    if options.nightly or tier in ON_REQUEST:
         command += ["-o", f"faulthandler_timeout={LONG_TEST_S}"]
     elif tier in TIERS:
         command += ["-o", f"faulthandler_timeout={SLOW_TEST_S}"]
@@ -361,7 +366,7 @@ def parse_arguments(arguments):
         epilog="Arguments after -- go to pytest. Tests that are selected by name, stage or path run whatever their "
         "length, unless --ci or --fast is given.",
     )
-    stages = [*(stage.name for stage in (*CHECKS, NEWEST_DEMO, NEWEST_UNIT, LOWEST, *TIERS, GUESTS)), "tests"]
+    stages = [*(stage.name for stage in (*CHECKS, NEWEST_DEMO, NEWEST_UNIT, LOWEST, *TIERS, *ON_REQUEST)), "tests"]
     parser.add_argument("-k", dest="expression", default="", metavar="EXPR", help="select tests by name")
     parser.add_argument("--fast", action="store_true", help="run only the static checks and the unit tests")
     parser.add_argument("--ci", action="store_true", help="add the process tier and the main scenarios on test hosts")
@@ -369,6 +374,7 @@ def parse_arguments(arguments):
     parser.add_argument("--nightly", action="store_true", help="like --all, with repeated rounds and the real model")
     parser.add_argument("--fresh", action="store_true", help="with --all or --nightly: also run what has passed before")
     parser.add_argument("--save-durations", action="store_true", help="update tests/durations.json and exit")
+    parser.add_argument("--save-apps", action="store_true", help="publish the last results of the stage apps")
     parser.add_argument("--only", action="append", default=[], choices=stages, help="run this stage; may be repeated")
     parser.add_argument("--constraints", action="store_true", help="regenerate .ci/constraints*.txt and exit")
     parser.add_argument("--upgrade", action="store_true", help="with --constraints: move to the newest versions")
@@ -389,20 +395,29 @@ def main(arguments):
     if options.save_durations:
         save_durations()
         return 0
+    if options.save_apps and APPS.name not in options.only:
+        apps_table.publish()
+        return 0
     skips = (
         "a skipped test fails" if os.environ.get("CI") == "true" else "tests without their prerequisites are skipped"
     )
     sys.stdout.reconfigure(line_buffering=True)  # or our lines would appear after those of the stages
     print(f"Orca checks on Python {sys.version.split()[0]}, {run_length(options)} run ({skips})")
     shutil.rmtree(failure_logs.DIRECTORY, ignore_errors=True)
+    if APPS.name in options.only:
+        shutil.rmtree(app_results.DIRECTORY, ignore_errors=True)
     if options.nightly:
         lengthen(os.environ)
     try:
-        return run_all(options)
+        code = run_all(options)
     except KeyboardInterrupt:
         can_continue = results_directory(options) and run_length(options) != lengths.MEDIUM
         print("\nInterrupted. The same command continues this run." if can_continue else "\nInterrupted.")
         return 130
+
+    if options.save_apps:
+        apps_table.publish()  # also after a failure, because the manual shows bad rows too
+    return code
 
 
 if __name__ == "__main__":

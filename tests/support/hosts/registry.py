@@ -52,7 +52,7 @@ class Registry:
     def push_layers(self, image, settings, layers):
         """Point the tag at an image with these settings and compressed layers, and return its digest."""
         name, tag = image.split(":")
-        repository = f"{self.url}/v2/library/{name}"
+        repository = f"{self.url}/v2/{name}" if "/" in name else f"{self.url}/v2/library/{name}"
         config = {
             "os": "linux",
             "architecture": {"x86_64": "amd64", "aarch64": "arm64"}[platform.machine()],

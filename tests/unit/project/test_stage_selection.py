@@ -25,6 +25,7 @@ ALL = ["unit", "process", "system", "alone"]
         ("--only tests", False, ALL),
         ("--only lint", True, []),
         ("--only system --only guests", False, ["system", "guests"]),
+        ("--only apps", False, ["apps"]),
         ("--only tests -- -x", False, ALL),
         ("--only tests -- tests/unit/docs", False, ["tests"]),
     ],

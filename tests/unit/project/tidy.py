@@ -198,6 +198,7 @@ def orphans(modules: Iterable[Module], entry_points: Iterable[str], texts: Itera
                 "orca/examples/",
                 "tests/support/apps/docs/",
                 "tests/support/apps/office/",
+                "tests/system/apps/catalog/",
                 "tests/bed.py",
                 "tests/bench.py",
             )

@@ -6,5 +6,6 @@ urlpatterns = [
     path("admin/", admin.site.urls),
     path("documents", views.documents),
     path("documents/<name>", views.upload),
+    path("downloads/<name>", views.download),
     path("", views.summary),
 ]
