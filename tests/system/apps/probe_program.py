@@ -130,7 +130,8 @@ def measure(connect):
         bulk_writes, last_key = measure_parallel_clients(connect)
 
     # This also waits for an app that indexes in the background, which would slow the next app's measurement.
-    assert probe.stored([last_key]) == [last_key]
+    # The app may have closed the first connection while that was idle.
+    assert connect().stored([last_key]) == [last_key]
     return {"single_writes": round(single_writes, 1), "bulk_writes": round(bulk_writes, 1), "reads": round(reads, 1)}
 
 

@@ -69,7 +69,8 @@ class ComposeProject(Project):
         self.address = Address(self.host.address, app.port)
 
     def compose(self, *arguments):
-        return self.run("docker", "compose", *arguments).good()
+        # Compose rejects conda-forge's buildx, which reports no version, so it gets the classic builder.
+        return self.run("DOCKER_BUILDKIT=0", "docker", "compose", "--progress=quiet", *arguments).good()
 
     def install(self):
         self.compose("up", "--detach")

@@ -178,7 +178,7 @@ def test_status_reports_data_outside_the_volumes_only_for_listed_apps(cluster, g
     control.orca("exec", f"control/{control.app.service}", "--", "sh", "-c", "echo order >/srv/order")
     wait_for(lambda: is_reported(control), "the control's file is reported")
     assert "outside its volumes, in /srv" in status_text(cluster)
-    control.orca("down", "control")
+    control.orca("down", "control", "--yes")
 
     group.run_step("status", check, group.deployed)
 

@@ -2,7 +2,7 @@
 
 import re
 
-from tests.system.apps.layer import CONDA_PREFIX, Image, build_layers
+from tests.system.apps.layer import CONDA_PREFIX, PATH, Image, build_layers
 
 UID = 999
 DATA = "/var/lib/rabbitmq"
@@ -10,7 +10,13 @@ UNUSED_LIBRARIES = ("common_test", "debugger", "dialyzer", "diameter", "edoc", "
 SETTINGS = {
     "Entrypoint": ["docker-entrypoint.sh"],
     "Cmd": ["rabbitmq-server"],
-    "Env": [f"HOME={DATA}", f"RABBITMQ_DATA_DIR={DATA}", "RABBITMQ_HOME=/opt/rabbitmq", "LANG=C.UTF-8"],
+    "Env": [
+        f"{PATH}:/opt/rabbitmq/sbin",
+        f"HOME={DATA}",
+        f"RABBITMQ_DATA_DIR={DATA}",
+        "RABBITMQ_HOME=/opt/rabbitmq",
+        "LANG=C.UTF-8",
+    ],
     "ExposedPorts": {"4369/tcp": {}, "5671/tcp": {}, "5672/tcp": {}, "25672/tcp": {}},
     "Volumes": {DATA: {}},
 }
@@ -26,7 +32,6 @@ def install(layer, version):
     defaults = layer.path(f"{CONDA_PREFIX}/lib/rabbitmq/sbin/rabbitmq-defaults")
     defaults.write_text(re.sub(r"(?m)^SYS_PREFIX=.*", "SYS_PREFIX=", defaults.read_text()))
     layer.add_link("/opt/rabbitmq", f"{CONDA_PREFIX}/lib/rabbitmq")
-    layer.add_link("/usr/local/bin/rabbitmq-server", "/opt/rabbitmq/sbin/rabbitmq-server")
 
     layer.add_user("rabbitmq", UID, DATA)
     layer.add_directories(DATA, "/etc/rabbitmq", "/var/log/rabbitmq", uid=UID)
