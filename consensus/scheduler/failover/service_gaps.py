@@ -6,8 +6,9 @@ from typing import Final
 
 from consensus.state.host_ties import uses_engine_socket
 from orca.model.connectivity import definition_of, is_isolated, network_of
+from orca.model.ids import display_name
 from orca.model.protection import GapKind, ProtectionGap
-from orca.model.published_ports import can_relay, describe_ports, has_opted_out
+from orca.model.published_ports import can_relay, describe_ports, has_opted_out, loopback_hosts
 from orca.model.redis_server import can_get_append_only_file, is_dragonfly, replies_from_memory
 from orca.model.replication import replicates_itself
 from orca.model.spec import ContainerImage, PortSpec, Protocol, ServiceSpec
@@ -89,9 +90,12 @@ def _opt_out_fix(spec: ServiceSpec, listen: int) -> str:
 def _publishing_fix(spec: ServiceSpec, port: PortSpec) -> str:
     if spec.is_relayed(port):
         return ""
-    return (
-        relay_obstacle(spec, port) or "deploy again once every node is upgraded, runs as root and leaves the port free"
-    )
+    if fix := relay_obstacle(spec, port):
+        return fix
+    condition = "once every node is upgraded, runs as root and leaves the port free"
+    if port.host_port is not None and loopback_hosts(spec, port.host_port):
+        return f"{condition}, run `orca stop {display_name(spec.id)}` and deploy again"
+    return f"deploy again {condition}"
 
 
 def relay_obstacle(spec: ServiceSpec, port: PortSpec) -> str:
