@@ -192,6 +192,8 @@ class LocalAllocations:
         return tuple(found.values())
 
     async def _add_details(self, replica: Allocation, found: dict[AllocationId, StatsView]) -> None:
+        if replica.id not in self._replica.state.allocations:
+            return
         with trio.move_on_after(STATS_DEADLINE_S), suppress(OrcaError):
             runtime = self._runtime_of(replica)
             targets = tuple(
@@ -218,7 +220,8 @@ class LocalAllocations:
 
     async def _measure(self, replica: Allocation, found: dict[AllocationId, StatsView]) -> None:
         status = self._observed.statuses.get(replica.id)
-        if status is None or status.started_at_ms is None:
+        # The replica may have been removed, with its spec, since the caller chose it.
+        if status is None or status.started_at_ms is None or replica.id not in self._replica.state.allocations:
             return
         try:
             with trio.fail_after(STATS_DEADLINE_S):

@@ -1,4 +1,4 @@
-"""A followed log includes a replica that ended before the node saw it running."""
+"""The logs and the usage of replicas that end or disappear at an awkward moment."""
 
 from contextlib import asynccontextmanager
 from types import SimpleNamespace
@@ -6,6 +6,7 @@ from types import SimpleNamespace
 import pytest
 import trio
 
+from consensus.state.cluster import ClusterState
 from node.runtime.interface import LogLine, LogStream
 from node.workloads.local_logs_exec import LocalAllocations
 from node.workloads.reconciler.events_and_effects import Action, ActionEnded
@@ -65,3 +66,12 @@ async def test_output_of_a_process_that_ended_at_once_is_followed(policy, exit_c
             record = await anext(records)
 
     assert record.text == "report sent"
+
+
+async def test_replica_that_was_removed_with_its_spec_is_not_measured():
+    assignment = make_assignment("a", RestartPolicy.ALWAYS)
+    allocation = assignment.allocation
+    observed = SimpleNamespace(statuses={allocation.id: SimpleNamespace(started_at_ms=1)})
+    local = LocalAllocations(NODE, None, SimpleNamespace(state=ClusterState()), observed, {})
+
+    assert await local.measure([allocation]) == ()
