@@ -76,6 +76,11 @@ nav:
       - service-toml.md
       - cluster-toml.md
       - api.md
+      - failover-reference.md
+      - storage-reference.md
+      - backups-reference.md
+      - ingress-reference.md
+      - networking-reference.md
       - other-data-tools.md
       - container-engines.md
       - egress.md
