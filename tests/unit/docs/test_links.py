@@ -27,3 +27,21 @@ def test_links_resolve(page):
 
 def test_readme_links_to_every_page():
     assert set(DOCS.glob("*.md")) <= {file for file, _ in links(ROOT / "README.md")}
+
+
+@pytest.mark.parametrize(
+    "link",
+    [
+        "cluster-network.md#requirements",
+        "failover.md",
+        "git.md#deploy-from-a-git-host",
+        "restore.md",
+        "sso.md",
+        "storage.md#existing-docker-volumes",
+    ],
+)
+def test_link_that_the_product_prints_resolves(link):
+    """Released programs go on printing these, so their sections cannot move. The alerts' links have their own test."""
+    name, _, anchor = link.partition("#")
+    text = (DOCS / name).read_text()
+    assert not anchor or anchor in anchors(text)
