@@ -67,6 +67,8 @@ class MemberStore:
         self.replacement = self.directory / "replacement"
         self.snapshots = self.directory / "snapshots"
         self.wear = DiskWear()
+        self.removing = trio.Lock()
+        """Held while files are deleted, because `rm` fails if another one deletes what it is reading."""
         self._on_disk = record
         self._lock = trio.Lock()
         self._measurements = 0
@@ -288,7 +290,8 @@ class MemberStore:
     async def delete_live(self) -> None:
         """Delete live data of which a snapshot has everything."""
         await self.unmount()
-        await btrfs.run("btrfs", "subvolume", "delete", self.live)
+        async with self.removing:
+            await btrfs.run("btrfs", "subvolume", "delete", self.live)
 
     async def set_snapshot_aside(self, snapshot: SnapshotId, reason: str) -> None:
         """Set the data of a snapshot aside as a writable subvolume, unless the snapshot is gone."""
@@ -301,7 +304,7 @@ class MemberStore:
         await self.update(lambda record: msgspec.structs.replace(record, snapshots=(), has_live=False))
         await self.collect_garbage()
         await self.delete_replacement()
-        async with self._lock:  # a record that is being written again would stay behind
+        async with self.removing, self._lock:  # a record that is being written again would stay behind
             await on_disk(safe_paths.remove, self.directory)
 
 

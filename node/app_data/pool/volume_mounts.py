@@ -172,8 +172,9 @@ class VolumeMounts:
     async def delete(self, volume: VolumeRef) -> None:
         """Delete the data of a volume that was removed."""
         await self._store.unmount(entry_name(volume))
-        for directory in (self._store.live, self._unused):
-            await on_disk(_remove, directory / entry_name(volume))
+        async with self._store.removing:
+            for directory in (self._store.live, self._unused):
+                await on_disk(_remove, directory / entry_name(volume))
 
     async def guard_unused(self) -> None:
         """Keep a clone of each Docker volume that no replica uses, because `docker volume prune` would empty it."""
@@ -204,8 +205,9 @@ class VolumeMounts:
 
     async def forget_unused(self, kept: Collection[str] = ()) -> None:
         """Delete the clones of unused volumes, except for those named `kept`."""
-        for guard in await on_disk(lambda: [path for path in self._unused.glob("*") if path.name not in kept]):
-            await on_disk(_remove, guard)
+        async with self._store.removing:
+            for guard in await on_disk(lambda: [path for path in self._unused.glob("*") if path.name not in kept]):
+                await on_disk(_remove, guard)
 
     async def _mounted(self) -> set[str]:
         return {source.parts[0] for source, _ in await on_disk(bind_mounts_from, self._store.live)}
