@@ -116,8 +116,11 @@ class RemoteReplicas:
     ) -> AsyncIterator[trio.abc.HalfCloseableStream]:
         """Connect to a replica on any node, including this one."""
         if node != self._mesh.node:
-            async with self.open_tunnel(node, allocation, port) as far:
-                yield far
+            try:
+                async with self.open_tunnel(node, allocation, port) as far:
+                    yield far
+            except trio.BrokenResourceError as error:  # it has the other node's reason, such as a closed port
+                raise RuntimeUnavailableError(str(error)) from error
             return
         async with await self._open(allocation, port) as near:
             yield near
