@@ -43,7 +43,7 @@ from consensus.state.commands import (
 )
 from consensus.state.commands.deploy_order import BeginDeploy
 from consensus.state.commands.failover import FailoverCommand
-from consensus.state.commands.following import FollowingCommand
+from consensus.state.commands.following import RecordTags, SkipImages
 from consensus.state.commands.postgres import PostgresCommand
 from consensus.state.commands.previews import ExpirePreview
 from consensus.state.commands.public_address import PublicAddressCommand
@@ -92,7 +92,7 @@ from consensus.state.handlers.shared_domains import apply_domain, check_claims
 from consensus.state.handlers.spec_credentials import add_credential_key, encrypt_revisions
 from consensus.state.handlers.sso import apply_sso
 from consensus.state.handlers.tokens import apply_token
-from consensus.state.handlers.updates import apply_update, settle_updates
+from consensus.state.handlers.updates import apply_update, settle_updates, skip_update
 from consensus.state.handlers.volume_cleanup import apply_cleanup
 from consensus.state.handlers.volume_moves import apply_move
 from consensus.state.handlers.volume_standbys import apply_standby
@@ -118,7 +118,8 @@ def _handlers() -> dict[type, _Handler]:
         (CommitPlan, apply_plan),
         (Autoscale, apply_autoscale),
         (PinImage, pin_image),
-        (FollowingCommand, apply_following),
+        (RecordTags, apply_following),
+        (SkipImages, skip_update),
         (AddCredentialKey, add_credential_key),
         (EncryptRevisions, encrypt_revisions),
         (ClaimSubnet, claim_subnet),

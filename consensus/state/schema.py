@@ -44,8 +44,9 @@ def schema_of_spec(spec: ServiceSpec) -> int:  # noqa: PLR0911 - one for each ga
     """Return the oldest schema that has every field that `spec` uses."""
     if spec.failover is not None and spec.failover.disposable:
         return SchemaGate.DISPOSABLE_PATHS
-    if spec.updates is not None:
-        return SchemaGate.UPDATES
+    if (setting := spec.updates) is not None:
+        has_options = bool(setting.exempt or setting.budget_bytes or setting.allows_outgoing)
+        return SchemaGate.UPDATE_CONTROLS if has_options else SchemaGate.UPDATES
     if without_strictness(spec) is not spec:
         return SchemaGate.WITNESSES
     if spec.holds_calls or spec.is_tunnel or spec.ingress.tunnel is not None:

@@ -72,3 +72,4 @@ class SchemaGate:
     PROJECT_VARIABLES: Final = 7  # a revision pins the variables that its project had stored
     DIRECTORY_SEEDS: Final = 7  # every node can fill a new directory, and a volume records what it started with
     WEBHOOK_SOURCES: Final = 7  # a webhook records the outcome of its last deploy, and may poll or name a directory
+    UPDATE_CONTROLS: Final = 7  # an update suspends unchanged replicas, counts rows and watches the use of files

@@ -3,7 +3,7 @@
 from consensus.state.cluster import ClusterState
 from consensus.state.restore_records import ProjectRestore
 from consensus.state.update_records import UpdateRecord
-from orca.model.ids import ProjectName
+from orca.model.ids import ProjectName, ServiceId
 from orca.model.updates.progress import UpdatePhase
 
 
@@ -28,6 +28,18 @@ def is_shut(state: ClusterState, project: ProjectName) -> bool:
     """Return whether an update keeps all clients from `project`, because its data may still be put back."""
     update = state.updates.get(project)
     return update is not None and update.is_shut
+
+
+def suspended_services(state: ClusterState) -> set[ServiceId]:
+    """Return the services whose replicas an update keeps from running, in production or in its rehearsal."""
+    suspended: set[ServiceId] = set()
+    for update in state.updates.values():
+        for service in update.suspended:
+            record = state.services.get(service)
+            # A failed undo leaves the services stopped. Their replicas must not start before they are removed.
+            if not update.phase.has_ended or (record is not None and record.is_stopped):
+                suspended.add(service)
+    return suspended
 
 
 def is_rehearsal(state: ClusterState, project: ProjectName) -> bool:

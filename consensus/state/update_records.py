@@ -1,8 +1,12 @@
-"""The record of a project's latest update. It exists since schema 6; `handlers.updates` has its rules."""
+"""The record of a project's latest update. It exists since schema 6; `handlers.updates` has its rules.
+
+The fields from `exempt` to `suspended` exist since schema 7.
+"""
 
 import msgspec
 
 from consensus.state.commands.services_and_plans import PutServices
+from consensus.state.commands.updates import ControlStage
 from consensus.state.records import Record, RevisionRecord
 from consensus.state.restore_records import ServiceGoal
 from orca.model.ids import ProjectName, ServiceId, SpecRevision
@@ -32,6 +36,15 @@ class UpdateRecord(Record, frozen=True, kw_only=True):
     """The new digest of each service whose image changes."""
     is_images_only: bool = False
     """Whether the release changes nothing else."""
+    exempt: tuple[str, ...] = ()
+    budget_bytes: int | None = None
+    allows_outgoing: bool = False
+    unchanged: tuple[ServiceId, ...] = ()
+    """The services whose containers a plain deploy of the release would keep."""
+    control: ControlStage | None = None
+    """None if the project has no data, or the update began before schema 7. The control then starts only once."""
+    suspended: tuple[ServiceId, ...] = ()
+    """The services whose replicas must not run now, but keep their containers."""
 
     before: dict[ServiceId, ServiceGoal] = msgspec.field(default_factory=dict)
     """What the services return to."""

@@ -36,6 +36,7 @@ from orca.model.spec import (
     ServiceSpec,
     WasmModule,
 )
+from orca.model.updates.setting import UpdateSetting
 from orca.release import Release, release_of
 from orca.version import VERSION
 
@@ -80,6 +81,7 @@ ADDED_FIELDS: Final[dict[Release, dict[type[msgspec.Struct], str]]] = {
     },
     (0, 6): {
         FailoverSpec: "disposable",
+        UpdateSetting: "exempt budget_bytes allows_outgoing",
     },
 }
 ADDED_VALUES: Final[dict[Release, dict[type[enum.Enum], str]]] = {

@@ -116,10 +116,10 @@ LIMITS: Final = (
             DeployRequest: "specs prune keep note lock keep_images has_secret_values builds ticket host_binds "
             "rehearsal seeds",
             Seed: "digest archive",  # it fills only a bind mount, which is denied
-            RehearsalRequest: "check downtime_s",
+            RehearsalRequest: "check downtime_s exempt budget_bytes allows_outgoing",
             ServiceSpec: "name project source ports routes restart stop_timeout_s drain_timeout_s ingress labels "
             "disconnect deploy depends_on log schedule singleton backup postgres network files updates",
-            UpdateSetting: "mode at wait_s check downtime_s",
+            UpdateSetting: "mode at wait_s check downtime_s exempt budget_bytes allows_outgoing",
             RestartSpec: "policy attempts_max may_finish",
             DisconnectSpec: "replace_after_s stop_after_s",
             DependencySpec: "service condition is_required restarts",

@@ -20,6 +20,7 @@ from node.mesh.stream_purpose import Purpose
 from orca.errors import NotAvailableError
 from orca.model.event import VolumeSize
 from orca.model.failover import WriteHold
+from orca.model.ids import ProjectName
 
 
 class Failover:
@@ -81,6 +82,14 @@ class Failover:
         if store is None or reply.found is None:
             raise NotAvailableError("no snapshot could be taken; see `orca status`")
         return store.path_of(reply.found.snapshot)
+
+    def live_data(self, project: ProjectName) -> Path:
+        """Return the directory with the volumes of a project that this node owns."""
+        group = self._replica.state.failover.get(project)
+        store = None if group is None else self._shared.stores.get(group.id)
+        if store is None:
+            raise NotAvailableError(f"the data of {project} is not in the pool")
+        return store.live
 
     async def largest_volumes(self, only_pooled: bool) -> tuple[str, VolumeSize | None]:
         """Describe the volumes that take the most space on this node, or only in its pool."""

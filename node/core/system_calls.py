@@ -12,6 +12,9 @@ from typing import Final
 _MFD_CLOEXEC: Final = 0x1
 _RWF_APPEND: Final = 0x10
 _PUNCH_HOLE_AND_KEEP_SIZE: Final = 0x2 | 0x1
+_SYS_OPEN_TREE: Final = 428
+_OPEN_TREE_CLONE: Final = 0x1
+_WORKING_DIRECTORY: Final = -100
 _SYS_PIDFD_OPEN: Final = 434
 _SYS_PIDFD_GETFD: Final = 438
 _libc: Final = ctypes.CDLL(None, use_errno=True)
@@ -69,6 +72,22 @@ def open_inotify() -> int:
 def add_inotify_watch(descriptor: int, path: Path, mask: int) -> int:
     """Watch `path` for the events in `mask`, and return the number that those events carry. Raises OSError."""
     return _checked(_libc.inotify_add_watch(descriptor, os.fsencode(path), ctypes.c_uint32(mask)))
+
+
+def open_fanotify(flags: int, file_flags: int) -> int:
+    """Return the descriptor of a new fanotify group, whose events open files with `file_flags`. Raises OSError."""
+    return _checked(_libc.fanotify_init(flags, file_flags))
+
+
+def mark_fanotify(descriptor: int, flags: int, mask: int, path: Path) -> None:
+    """Change which events a fanotify group gets for `path`. Raises OSError."""
+    _checked(_libc.fanotify_mark(descriptor, flags, ctypes.c_uint64(mask), _WORKING_DIRECTORY, os.fsencode(path)))
+
+
+def open_without_mounts(directory: Path) -> int:
+    """Return a descriptor of `directory` as it is beneath the mounts inside it. Raises OSError."""
+    flags = _OPEN_TREE_CLONE | os.O_CLOEXEC
+    return _checked(_libc.syscall(_SYS_OPEN_TREE, _WORKING_DIRECTORY, os.fsencode(directory), flags))
 
 
 def _checked(result: int) -> int:

@@ -87,7 +87,7 @@ from node.services.spec_adaptation import (
 )
 from node.services.updates.beginning import automatic_update_conflict, begin_command, check_rehearsal
 from node.services.updates.postgres_images import postgres_warnings
-from node.services.updates.progress import update_view
+from node.services.updates.progress import queued_view
 from node.store.blobs import BlobStore
 from node.workloads.images.deploy_pinning import CLUSTER, Deployer
 from node.workloads.images.setup import ImageService
@@ -454,7 +454,8 @@ class ServiceOperations:
         update = self._replica.state.updates.get(release.entries[0].spec.project)
         if update is None or update.id != release.request_id:
             raise ConflictError("a later update has taken the place of this one")
-        return msgspec.structs.replace(reply, update=update_view(update))
+        view = queued_view(self._replica.state, update, lambda project: project == update.project)
+        return msgspec.structs.replace(reply, update=view)
 
     async def _check_specs(self, request: DeployRequest, has_blob: Callable[[BlobDigest], bool]) -> None:
         def check(state: ClusterState) -> None:

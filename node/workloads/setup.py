@@ -222,6 +222,7 @@ class Workloads:
                 "volume ownership": runner.ownership.confirm,
                 "database members": runner.members.run,
                 "log archive": self._logs.run,
+                "files of rehearsals": partial(self.inspector.files.run, cluster.changes.decided),
                 **({} if runner.early is None else {"early creation": runner.early.run}),
                 **self._container_tasks(),
                 "GPU monitor": self.gpus.run,

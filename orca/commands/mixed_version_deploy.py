@@ -30,6 +30,9 @@ _ESSENTIAL_KEYS: Final = {
     "tunnel": "ingress.tunnel",
     "copy": "copy",
     "rehearsal": "--rehearse",
+    "exempt": "exempt",
+    "budget_bytes": "budget",
+    "allows_outgoing": "allow outgoing",
 }
 """The fields that are never left out, each with the key by which a user knows it."""
 

@@ -52,7 +52,7 @@ async def _next_phase(client: NodeClient, update: UpdateView) -> UpdateView:
             raise type(error)(error.message, hint=_GOES_ON) from error
 
         heard_at = trio.current_time()
-        if latest.id == update.id and latest.phase is not update.phase:
+        if latest.id == update.id and (latest.phase, latest.text) != (update.phase, update.text):
             return latest
         # An earlier update comes from another node, which lags.
         if latest.id != update.id and latest.began_at_ms >= update.began_at_ms:

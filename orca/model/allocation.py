@@ -93,6 +93,7 @@ class AllocationStatus(msgspec.Struct, frozen=True, kw_only=True):
     `lacks_shell` means that a Redis runs as written, because its image cannot run the script for its append-only file.
     `has_failed_to_start` means that the runtime has refused or timed out its last start, before the app's code ran.
     `stray_directories` have data, although they are outside the volumes. They are set only if the service fails over.
+    `is_suspended` means that an update has stopped its instance, and will start that very instance again.
     """
 
     allocation: AllocationId
@@ -120,3 +121,4 @@ class AllocationStatus(msgspec.Struct, frozen=True, kw_only=True):
     lacks_shell: bool = False
     has_failed_to_start: bool = False
     stray_directories: tuple[str, ...] = ()
+    is_suspended: bool = False

@@ -6,10 +6,13 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from orca.model.preview import BUDGET_BYTES_MIN
 from orca.model.spec import ServiceSpec
 from orca.model.updates.setting import (
     DOWNTIME_S_MAX,
     DOWNTIME_S_MIN,
+    EXEMPT_MAX,
+    EXEMPT_PATTERN,
     PAGE_PATTERN,
     PAGES_MAX,
     UpdateMode,
@@ -47,7 +50,7 @@ def read_updates(item: Item | None, inherited: UpdateSetting | None) -> UpdateSe
     if not item.is_table:
         return replace(base, mode=item.choice(_MODES) or base.mode)
 
-    table = Section(item, ("mode", "at", "wait", "check", "downtime"))
+    table = Section(item, ("mode", "at", "wait", "check", "downtime", "exempt", "budget", "allow"))
     if (mode := table.get("mode")) is not None and mode.is_false:  # an override file has turned it off
         return None
     return UpdateSetting(
@@ -56,7 +59,16 @@ def read_updates(item: Item | None, inherited: UpdateSetting | None) -> UpdateSe
         wait_s=table.read("wait", Item.duration, base.wait_s),
         check=table.read("check", Item.strings_or_one, base.check),
         downtime_s=table.read("downtime", Item.duration, base.downtime_s),
+        exempt=table.read("exempt", Item.strings_or_one, base.exempt),
+        budget_bytes=table.read("budget", Item.size, base.budget_bytes),
+        allows_outgoing=table.read("allow", _allows_outgoing, base.allows_outgoing),
     )
+
+
+def _allows_outgoing(item: Item) -> bool:
+    """Read a list like that of `--allow`, of which a rehearsal has only one value."""
+    allowances = [entry.choice({"outgoing": True}) for entry in item.items_or_one()]
+    return any(allowances)
 
 
 def find_update_faults(spec: ServiceSpec) -> Iterator[Fault]:
@@ -76,3 +88,8 @@ def _setting_faults(setting: UpdateSetting) -> Iterator[Fault]:
     for page in setting.check[:PAGES_MAX]:
         if not re.match(PAGE_PATTERN, page):
             yield Fault("updates.check", f"invalid page {shown(page)}", "a percent-encoded path, such as /login")
+
+    if setting.budget_bytes is not None and not BUDGET_BYTES_MIN <= setting.budget_bytes <= 2**60:
+        yield Fault("updates.budget", "the budget is out of range", "at least 16Mi, with a unit as in 5Gi")
+    if len(setting.exempt) > EXEMPT_MAX or not all(re.match(EXEMPT_PATTERN, name) for name in setting.exempt):
+        yield Fault("updates.exempt", "invalid names", f"up to {EXEMPT_MAX} tables or files of 1 to 200 characters")

@@ -58,6 +58,9 @@ class Containers:
     def _run(self, one: Allocation, permit: Permit) -> AllocationStatus:
         status = partial(AllocationStatus, allocation=one.id, service=one.service, node=one.node, revision=one.revision)
         container = self.running.get(one.id)
+        if one.desired is DesiredStatus.RUNNING and permit.is_suspended:
+            self._stop(one.id)
+            return status(phase=Phase.STOPPING) if one.id in self.running else status(is_suspended=True)
         if one.desired is DesiredStatus.STOPPED or permit.is_over or (container and container.stops_at is not None):
             self._stop(one.id)
             return status(phase=Phase.STOPPING if one.id in self.running else Phase.STOPPED)

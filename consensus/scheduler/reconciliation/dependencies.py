@@ -46,6 +46,11 @@ def unmet_dependency(situation: SchedulingContext, record: ServiceRecord) -> Unm
         return UnmetDependency(ahead, f"waiting for {display_name(ahead)} to end, because runs may not overlap")
     if not record.spec.is_job and _has_started(situation, record):
         return None
+    return awaited_dependency(situation, record)
+
+
+def awaited_dependency(situation: SchedulingContext, record: ServiceRecord) -> UnmetDependency | None:
+    """Return the first dependency of `record` that does not meet its condition now."""
     for dependency in dependencies_of(situation.state, record):
         needed = type(record.id)(f"{record.spec.project}/{dependency.service}")
         other = situation.state.services.get(needed)

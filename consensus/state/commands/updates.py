@@ -1,5 +1,6 @@
 """Commands about the update of a project."""
 
+import enum
 from typing import ClassVar, TypeAlias
 
 import msgspec
@@ -11,10 +12,22 @@ from orca.model.updates.findings import Findings
 from orca.model.updates.progress import UpdatePhase
 
 
+class ControlStage(enum.Enum):
+    """How far the control is. It stops and starts once, so that it shows what any release does to the data then."""
+
+    SURVEYING = "surveying"
+    FIRST_RUN = "first_run"
+    STOPPING = "stopping"
+    SECOND_RUN = "second_run"
+
+
 class BeginUpdate(Change, frozen=True, kw_only=True, tag="begin_update"):
     """Begin the update that its request ID names. The fields are those of `UpdateRecord`."""
 
     since: ClassVar[int] = 6
+    fields_since: ClassVar[dict[str, int]] = dict.fromkeys(
+        ("exempt", "budget_bytes", "allows_outgoing", "unchanged", "control"), 7
+    )
 
     project: ProjectName
     release: PutServices
@@ -24,20 +37,28 @@ class BeginUpdate(Change, frozen=True, kw_only=True, tag="begin_update"):
     has_data: bool
     images: dict[ServiceId, str] = msgspec.field(default_factory=dict)
     is_images_only: bool = False
+    exempt: tuple[str, ...] = ()
+    budget_bytes: int | None = None
+    allows_outgoing: bool = False
+    unchanged: tuple[ServiceId, ...] = ()
+    control: ControlStage | None = None
 
 
 class ReportUpdate(SystemCommand, frozen=True, kw_only=True, tag="report_update"):
     """The work of `phase` is done, or has ended in a `failure`. The other fields are those of `UpdateRecord`.
 
-    While the data is being kept, it either `stops` more services, or reports that all have stopped.
+    The phase goes on if the report only `stops` or `resumes` services, or takes the `control` to its next stage.
     """
 
     since: ClassVar[int] = 6
+    fields_since: ClassVar[dict[str, int]] = {"resumes": 7, "control": 7}
 
     project: ProjectName
     update: str
     phase: UpdatePhase
     stops: tuple[ServiceId, ...] = ()
+    resumes: tuple[ServiceId, ...] = ()
+    control: ControlStage | None = None
     baseline: Findings | None = None
     rehearsal: str = ""
     rehearsal_s: float = 0.0

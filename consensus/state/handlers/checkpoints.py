@@ -3,6 +3,8 @@
 A checkpoint is a restore that ends once it has kept the data. If the update fails, it resumes as a restore whose
 replacement has failed: it puts the kept data back, on whichever node owns the pool, and returns the services.
 Before that, the owner keeps what the failed update has left.
+
+The services that the update does not change are not stopped here, because it suspends them instead.
 """
 
 from collections.abc import Mapping
@@ -36,7 +38,7 @@ def begin_checkpoint(
         for volume in outermost(group.volumes)
     )
     earlier = state.restores.get(project)
-    stop_project(state, project, change.at_ms)
+    stop_project(state, project, change.at_ms, spared=state.updates[project].unchanged)
     state.restores[project] = ProjectRestore(
         id=change.request_id,
         phase=RestorePhase.KEEPING,
@@ -53,7 +55,7 @@ def return_to_checkpoint(
     state: ClusterState, project: ProjectName, goals: Mapping[ServiceId, ServiceGoal], at_ms: WallMs
 ) -> None:
     """Stop the project, put the kept data back, and then give the services `goals`."""
-    stop_project(state, project, at_ms)
+    stop_project(state, project, at_ms, spared=state.updates[project].unchanged)
     state.restores[project] = replace(
         state.restores[project],
         phase=RestorePhase.REVERTING,

@@ -230,14 +230,14 @@ def _mark_completed(state: ClusterState, service: ServiceId, restore: str, at_ms
     state.services[service] = replace(record, results=tuple(replace(result, slot=n) for n in range(record.replicas)))
 
 
-def stop_project(state: ClusterState, project: ProjectName, at_ms: WallMs) -> None:
-    """Stop all services. What has finished does not run again, and neither does a run that is interrupted."""
+def stop_project(state: ClusterState, project: ProjectName, at_ms: WallMs, spared: Collection[ServiceId] = ()) -> None:
+    """Stop all services but the `spared`. What has finished does not run again, nor does a run that is interrupted."""
     for record in services_of(state, project):
         end_jobs(state, record)
         set_waits(state, record.id, ())
     for record in [record for record in state.services.values() if record.spec.project == project]:
         results = sum(result.template == record.current.template for result in record.results)
-        if not record.is_stopped and not 0 < record.replicas <= results:
+        if not record.is_stopped and not 0 < record.replicas <= results and record.id not in spared:
             set_stopped(state, record.id, at_ms, is_stopped=True)
 
 

@@ -5,9 +5,11 @@ Both are decided here, in the order of the log, so no late report of a former le
 
 The data is kept and put back by a restore of the project, its *checkpoint*. The release is deployed in the entry that
 completes the checkpoint, so that nothing runs between the two.
+
+Stopping a service removes its containers, with whatever they hold outside their volumes. So the services that the
+release does not change are only *suspended*: their nodes stop the containers, and start the same ones again.
 """
 
-from collections.abc import Collection
 from typing import Final
 
 from msgspec.structs import replace
@@ -15,11 +17,14 @@ from msgspec.structs import replace
 from consensus.state.cluster import ClusterState, Outcome
 from consensus.state.commands import PutServices
 from consensus.state.commands.base import Change
+from consensus.state.commands.following import SkipImages
 from consensus.state.commands.restores import CancelRestore
 from consensus.state.commands.updates import BeginUpdate, ReportUpdate, UpdateCommand
+from consensus.state.following_queries import new_images
 from consensus.state.handlers.audit import record_audit
 from consensus.state.handlers.checkpoints import begin_checkpoint, keep_checkpoint, return_to_checkpoint
 from consensus.state.handlers.deploy_order import order_conflict, subjects_of
+from consensus.state.handlers.following import apply_following
 from consensus.state.handlers.project_limits import check_limits
 from consensus.state.handlers.restore_goals import revisions_for_goals
 from consensus.state.handlers.restores import FAILURE_MAX, apply_restore, stop_project
@@ -34,6 +39,7 @@ from consensus.state.preview_names import named_source
 from consensus.state.preview_queries import is_in_use
 from consensus.state.releases import services_of
 from consensus.state.restore_records import ServiceGoal
+from consensus.state.schema_gates import SchemaGate
 from consensus.state.traffic_claims import granted_projects
 from consensus.state.update_queries import checkpoint_of, is_rehearsal, running_update, running_updates
 from consensus.state.update_records import UpdateRecord
@@ -60,6 +66,20 @@ def apply_update(state: ClusterState, at: StateRevision, command: UpdateCommand)
         transition.fail(command.failure, is_release_at_fault=command.is_release_at_fault)
     else:
         transition.advance(command)
+    return NOTHING
+
+
+def skip_update(state: ClusterState, at: StateRevision, command: SkipImages) -> HandlerResult:
+    """Cancel an update that has not touched production yet, or else refuse the pending images."""
+    update = running_update(state, command.project)
+    if update is None or state.schema < SchemaGate.UPDATE_CONTROLS:
+        return apply_following(state, at, command)
+    if update.phase.affects_production:
+        raise CommandRejected("conflict", f"the update of {update.project} is past its rehearsal; wait for the outcome")
+
+    _Transition(state, at, command.at_ms, update).fail(f"it was cancelled by {command.actor}")
+    if update.is_images_only and update.project in state.followed and new_images(state, update.project):
+        apply_following(state, at, command)  # or the same update would begin again
     return NOTHING
 
 
@@ -122,6 +142,11 @@ def _begin(state: ClusterState, at: StateRevision, command: BeginUpdate) -> None
         release=replace(release, ticket=ticket),
         images=command.images,
         is_images_only=command.is_images_only,
+        exempt=command.exempt,
+        budget_bytes=command.budget_bytes,
+        allows_outgoing=command.allows_outgoing,
+        unchanged=command.unchanged,
+        control=command.control,
         before=_present_goals(state, project),
     )
     touch_plans(state, at)
@@ -151,6 +176,9 @@ class _Transition:
         """Go on after the work of the present phase has succeeded."""
         if report.baseline is not None:
             self._update = replace(self._update, baseline=report.baseline)
+        if report.stops or report.resumes or report.control is not None:
+            self._continue_phase(report)
+            return
 
         match self._update.phase:
             case UpdatePhase.CONTROL:
@@ -169,7 +197,7 @@ class _Transition:
             case UpdatePhase.SHUTTING:
                 self._enter(UpdatePhase.KEEPING)
             case UpdatePhase.KEEPING if checkpoint_of(self._state, self._update) is None:
-                self._keep_data(report.stops)
+                self._keep_data()
             case UpdatePhase.APPLYING:
                 self._open()
             case UpdatePhase.RETURNING:
@@ -229,17 +257,33 @@ class _Transition:
         group = self._state.failover.get(self._project)
         return "" if group is None else f"{group.id}/{group.epoch}"
 
-    def _keep_data(self, stops: Collection[ServiceId]) -> None:
+    def _continue_phase(self, report: ReportUpdate) -> None:
         state = self._state
-        touch_plans(state, self._at)
-        for record in state.service_table.of_projects(self._project):
-            if record.id in stops and not record.is_stopped:
-                set_stopped(state, record.id, self._at_ms, is_stopped=True)
-        if stops:
-            return
+        update = self._update
+        is_control = update.phase is UpdatePhase.CONTROL
+        if report.stops and not is_control and checkpoint_of(state, update) is not None:
+            raise CommandRejected("conflict", "only the checkpoint ends this phase")
 
+        suspended = set(update.suspended).difference(report.resumes)
+        for record in state.service_table.of_projects(update.preview if is_control else update.project):
+            if record.id not in report.stops or record.is_stopped:
+                continue
+            if is_control or record.id in update.unchanged:
+                suspended.add(record.id)
+            else:
+                set_stopped(state, record.id, self._at_ms, is_stopped=True)
+
+        control = report.control or update.control
+        state.updates[self._project] = replace(update, suspended=tuple(sorted(suspended)), control=control)
+        touch_plans(state, self._at)
+
+    def _keep_data(self) -> None:
+        # An unchanged service that had no replica running must not get one now.
+        self._update = replace(self._update, suspended=self._update.unchanged)
+        self._state.updates[self._project] = self._update
+        touch_plans(self._state, self._at)
         try:
-            begin_checkpoint(state, self._project, self._update.before, self._change)
+            begin_checkpoint(self._state, self._project, self._update.before, self._change)
         except CommandRejected as refusal:
             self.fail(refusal.message)
 
@@ -303,6 +347,7 @@ class _Transition:
     def _undo(self) -> None:
         goals = self._goals_before()
         if self._update.has_data:
+            self._update = replace(self._update, suspended=self._update.unchanged)
             return_to_checkpoint(self._state, self._project, goals, self._at_ms)
             self._enter(UpdatePhase.UNDOING)
             return
@@ -336,7 +381,9 @@ class _Transition:
         had_the_turn = running_updates(state)[0].project == self._project
         update = replace(self._update, phase=phase, phase_at_ms=self._at_ms)
         if phase.has_ended:
-            update = replace(update, release=None, baseline=Findings())
+            records = services_of(state, self._project)
+            suspended = tuple(record.id for record in records if record.is_stopped and record.id in update.suspended)
+            update = replace(update, release=None, baseline=Findings(), suspended=suspended)
         state.updates[self._project] = update
         self._update = update
 

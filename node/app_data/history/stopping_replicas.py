@@ -44,6 +44,6 @@ def _running_replicas(state: ClusterState, observed: ObservedTable, project: Pro
         if split_service_id(replica.service)[0] != project or replica.node not in observed.nodes:
             continue
         status = observed.statuses.get(replica.id)
-        if status is None or status.phase not in TERMINAL_PHASES:
+        if status is None or not (status.phase in TERMINAL_PHASES or status.is_suspended):
             running.append(replica)
     return running

@@ -17,6 +17,7 @@ import trio
 
 from consensus.state.backup_queries import running_restore
 from consensus.state.cluster import ClusterState
+from consensus.state.preview_records import PreviewRecord
 from node.app_data.pool import subvolumes
 from node.app_data.pool.file_system import Pool
 from node.app_data.pool.member_store import MemberStore
@@ -196,7 +197,7 @@ class PreviewBudgets:
             account = _Account(subvolume=live.id, has_quota=has_quota, counter_bytes=counter_bytes)
             self._accounts[project] = account
         account.count(counter_bytes)
-        account.budget_bytes = preview.budget_bytes or space.preview_bytes
+        account.budget_bytes = preview.budget_bytes or _default_budget(preview, space, has_quota=has_quota)
         share_bytes = space.preview_room // previews
 
         # The data that it starts with is not charged to its budget, but must not fill the pool either.
@@ -252,6 +253,15 @@ class PreviewBudgets:
             self.stopped.add(project)
             shortage += ". Until then, the services that mount its volumes are stopped"
         self.warnings[project] = shortage
+
+
+def _default_budget(preview: PreviewRecord, space: PoolSpace, *, has_quota: bool) -> int:
+    """Return the budget of a preview that has asked for none. A migration may write all of its data again."""
+    if not preview.is_rehearsal:
+        return space.preview_bytes
+    # With quotas, the kernel keeps the room of the other projects free whatever the budget is.
+    capacity_bytes = space.size + space.spare
+    return capacity_bytes if has_quota else capacity_bytes // 2
 
 
 def _first_size(store: MemberStore, size_bytes: int) -> int:

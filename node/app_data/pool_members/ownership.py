@@ -84,6 +84,7 @@ class Ownership:
             nursery.start_soon(self._whenever, lambda group: group.change, self._perform_change)
             nursery.start_soon(self._whenever, _stepping_down, self._step_down)
             nursery.start_soon(self._whenever, self._restore.work, self._restore.perform)
+            nursery.start_soon(self._whenever, self._restore.is_shut, self._restore.hold_host_writes)
 
     def _has_all_volumes(self) -> bool:
         return self.mounted is not None and self.mounted.volumes >= self._store.record.group.volume_ids

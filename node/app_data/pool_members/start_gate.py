@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
 from consensus.state.failover_records import UNATTACHED, FailoverGroup
+from consensus.state.update_queries import suspended_services
 from consensus.state.volume_groups import allocations_using
 from node.core.permit import NO_PERMIT, Permit
 from orca.model.allocation import DesiredStatus
@@ -19,6 +20,7 @@ _ISOLATED: Final = Permit(
     is_over=True, why="its node reaches neither a standby nor the quorum, so another may have taken over"
 )
 _OVER_BUDGET: Final = Permit(is_over=True, why="its preview has used up its space; see `orca status`")
+_SUSPENDED: Final = "it is suspended during an update; see `orca updates`"
 _UNSTORED: Final = "its node cannot store the cluster's state; see `orca doctor`"
 
 
@@ -92,6 +94,12 @@ class StartGate:
                     reason = self._reason(state, group, volumes)
                     if reason:
                         restricted[allocation.id] = replace(permit, must_wait=True, why=reason)
+
+        for service in suspended_services(state):
+            for allocation in state.allocations_of(service):
+                permit = restricted.get(allocation.id, NO_PERMIT)
+                if allocation.node == self._node and not permit.is_over:
+                    restricted[allocation.id] = replace(permit, must_wait=True, is_suspended=True, why=_SUSPENDED)
         return restricted
 
     def is_replaced(self, state: ClusterState, service: ServiceId, replica: AllocationId) -> bool:

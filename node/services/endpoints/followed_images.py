@@ -7,6 +7,7 @@ from typing import Any, Final
 
 from consensus.state.commands.following import SkipImages
 from consensus.state.following_queries import new_images
+from consensus.state.update_queries import running_update
 from node.api.permissions import DEPLOYER, VIEWER, Permission, Scope
 from node.api.query_param_types import ProjectQuery
 from node.api.routing import CHANGE_ERRORS, Call, NoBody, NoQuery, route
@@ -15,7 +16,7 @@ from node.core.state_freshness import StateReader
 from node.services.updates.following.driver import Follower
 from node.services.updates.following.views import image_views
 from node.services.updates.obstacles import passing_obstacle
-from node.services.updates.progress import update_view
+from node.services.updates.progress import queued_view
 from orca.errors import ConflictError, NotFoundError
 from orca.model.core_api_view import ChangeReply, ChangeRequest
 from orca.model.ids import ProjectName
@@ -63,10 +64,13 @@ class FollowedImageEndpoints:
     @_action(
         "/v1/projects/{project}/updates/skip",
         Permission(DEPLOYER, Scope.PATH, action="skip_images"),
-        summary="Refuse the pending images",
+        summary="Refuse the pending images, or cancel an update that is being rehearsed",
     )
     async def skip_images(self, call: Call[NoQuery, ChangeRequest]) -> UpdatesReply:
-        project = await self._followed_project(call)
+        await self.reader.catch_up()
+        project = ProjectName(call.path["project"])
+        if running_update(self.proposer.state, project) is None:
+            await self._followed_project(call)
         stamp = self.proposer.stamp(call.author, call.body.request_id)
         await self.proposer.commit(SkipImages(**stamp, project=project))
         return self._reply(lambda name: name == project)
@@ -88,5 +92,6 @@ class FollowedImageEndpoints:
             obstacle = "" if planned is None else passing_obstacle(self.follower.situation(), project)
             images += image_views(state, project, planned, obstacle, now_ms)
 
-        updates = [update_view(state.updates[project]) for project in filter(is_shown, sorted(state.updates))]
+        shown = filter(is_shown, sorted(state.updates))
+        updates = [queued_view(state, state.updates[project], is_shown) for project in shown]
         return UpdatesReply(images=tuple(images), updates=tuple(updates))

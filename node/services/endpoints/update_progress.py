@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from consensus.state.cluster import ClusterState
 from node.api.permissions import VIEWER, Permission, Scope
 from node.api.routing import Call, NoBody, NoQuery, route
-from node.services.updates.progress import update_view
+from node.services.updates.progress import queued_view
 from orca.errors import NotFoundError
 from orca.model.ids import ProjectName
 from orca.model.updates.progress import UpdateView
@@ -29,7 +29,8 @@ class UpdateProgressEndpoints:
     )
     async def show_update(self, call: Call[NoQuery, NoBody]) -> UpdateView:
         project = ProjectName(call.path["project"])
-        update = self.state().updates.get(project)
+        state = self.state()
+        update = state.updates.get(project)
         if update is None:
             raise NotFoundError(f"project {project[:80]!r} has had no update")
-        return update_view(update)
+        return queued_view(state, update, call.caller.can_access)

@@ -3,9 +3,10 @@
 A deploy that asks for a rehearsal only stores its release (`beginning`), unless there are `obstacles`. The leader then
 takes one update at a time through these phases:
 
-1. *Control*: a preview runs the present release on a copy of the data (`rehearsal`). What the checks find there is the
-   baseline. A project that does not work in isolation cannot be rehearsed.
-2. *Rehearsing*: the preview is stopped and gets the new release. Its findings must match the baseline (`comparison`).
+1. *Control*: a preview runs the present release on a copy of the data (`rehearsal`), and restarts it once. What the
+   checks then find there is the baseline. A project that does not work in isolation cannot be rehearsed.
+2. *Rehearsing*: the preview is stopped and gets the new release. Its findings must match the baseline (`comparison`,
+   `lost_rows`). A failure is not the release's fault if one of Orca's `limits` explains it.
 3. *Preparing*: the preview is deleted, and the nodes fetch the images. Until here, production has not been touched.
 4. *Shutting*: every ingress confirms that it makes the project's clients wait.
 5. *Keeping*: the services stop, and a snapshot keeps their data.

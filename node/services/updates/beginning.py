@@ -7,18 +7,19 @@ from msgspec.structs import asdict
 from consensus.scheduler.context import SchedulingContext
 from consensus.state.cluster import ClusterState, Outcome
 from consensus.state.commands import PutServices
-from consensus.state.commands.updates import BeginUpdate
+from consensus.state.commands.updates import BeginUpdate, ControlStage
 from consensus.state.handlers.results_and_validation import CommandRejected
 from consensus.state.handlers.services import pruned_by
 from consensus.state.handlers.updates import deploy_release
 from consensus.state.preview_names import SEPARATOR
 from consensus.state.records import ServiceRecord
 from consensus.state.releases import services_of
+from consensus.state.schema_gates import SchemaGate
 from node.core.proposer import raise_if_rejected
 from node.services.updates.obstacles import data_of, disturbance, lasting_obstacles, layout_obstacles
 from orca.errors import ConflictError, InvalidRequestError
 from orca.model.core_api_view import DeployRequest
-from orca.model.ids import NodeId, ProjectName, StateRevision
+from orca.model.ids import NodeId, ProjectName, ServiceId, StateRevision
 from orca.model.image_pin import pin_of, without_pin
 from orca.model.job_derivation import is_run
 from orca.model.node import NodeFacts
@@ -88,6 +89,8 @@ def begin_command(
     present_digests = {record.id: pin_of(record.spec).digest for record in before}
     digests = {spec.id: pin_of(spec).digest for spec in specs}
     label = "".join(filter(str.isalnum, nonce.lower()))[-6:]
+    has_data = bool(data_of([record.spec for record in (*before, *after)]))
+    may_suspend = has_data and state.schema >= SchemaGate.UPDATE_CONTROLS
     return BeginUpdate(
         request_id=release.request_id,
         at_ms=release.at_ms,
@@ -98,10 +101,22 @@ def begin_command(
         preview=ProjectName(f"{project}{SEPARATOR}update-{label}"),
         check=asked.check or setting.check,
         downtime_s=asked.downtime_s or setting.downtime_s,
-        has_data=bool(data_of([record.spec for record in (*before, *after)])),
+        has_data=has_data,
         images={service: digest for service, digest in digests.items() if digest != present_digests.get(service, "")},
         is_images_only=_without_images(before) == _without_images(after),
+        exempt=(*setting.exempt, *asked.exempt),
+        budget_bytes=(asked.budget_bytes or setting.budget_bytes) if has_data else None,
+        allows_outgoing=asked.allows_outgoing or setting.allows_outgoing,
+        unchanged=_unchanged(before, after) if may_suspend else (),
+        control=ControlStage.SURVEYING if may_suspend and project in state.failover else None,
     )
+
+
+def _unchanged(before: Sequence[ServiceRecord], after: Sequence[ServiceRecord]) -> tuple[ServiceId, ...]:
+    """Return the services that run both before and after the release, with the same containers."""
+    templates = {record.id: record.current.template for record in after if not record.is_stopped}
+    running = (record for record in before if not record.is_stopped and not record.spec.is_job)
+    return tuple(sorted(record.id for record in running if templates.get(record.id) == record.current.template))
 
 
 def _without_images(services: Sequence[ServiceRecord]) -> object:

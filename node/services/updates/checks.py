@@ -16,16 +16,28 @@ from consensus.state.update_records import UpdateRecord
 from node.mesh.rpc import Rpc
 from node.services.updates.comparison import pages_of
 from node.services.updates.policy import wanted_replicas
-from node.workloads.inspection.messages import FetchPages, Inspection, Prepare, ReadDatabases, ReadLog, Request
+from node.workloads.inspection.messages import (
+    CompareFiles,
+    FetchPages,
+    Inspection,
+    Prepare,
+    ReadCpuTime,
+    ReadDatabases,
+    ReadLog,
+    Request,
+    WatchFiles,
+)
 from orca.errors import NotAvailableError, OrcaError
 from orca.model.allocation import Allocation
 from orca.model.core_api_view import RolloutState
-from orca.model.ids import NodeId, ProjectName, ServiceId, service_id
+from orca.model.ids import AllocationId, NodeId, ProjectName, ServiceId, service_id
 from orca.model.spec import RuntimeKind, ServiceSpec
 from orca.model.storage import written_volumes
 from orca.model.updates.findings import DatabaseFinding, Findings, PageFinding
+from orca.model.updates.progress import UpdatePhase
 
 LOG_TIMEOUT_S: Final = 3.0
+LOG_LINES: Final = 15
 
 
 @dataclass(frozen=True)
@@ -83,6 +95,37 @@ class Checks:
         for node in sorted(nodes):
             await self._ask(node, Prepare(project=update.project, needs_room=is_for_preview))
 
+    async def watch_files(self, update: UpdateRecord) -> None:
+        """Have the files watched that the stopped preview uses in its next run."""
+        if owner := self._file_watcher(update):
+            await self._ask(owner, WatchFiles(project=update.preview))
+
+    async def unused_data(self, update: UpdateRecord) -> tuple[str, ...]:
+        """Describe the data of the control that the release ignores. In the control, this records that data."""
+        if owner := self._file_watcher(update):
+            return (await self._ask(owner, CompareFiles(project=update.preview))).lines
+        return ()
+
+    def _file_watcher(self, update: UpdateRecord) -> NodeId | None:
+        preview = self.replica.state.project_copies.get(update.preview)
+        return None if preview is None or update.control is None else preview.pool_node
+
+    async def cpu_times(self, update: UpdateRecord) -> dict[AllocationId, int]:
+        """Return the CPU time of the preview's replicas that may be migrating. Never raises."""
+        state = self.replica.state
+        servers = {database.service for database in update.baseline.databases.values()}
+        times = {}
+        for record in state.service_table.of_projects(update.preview):
+            # Some services are always busy, if only with their health checks.
+            is_bystander = service_id(update.project, record.spec.name) in update.unchanged
+            if update.phase is UpdatePhase.REHEARSING and is_bystander and record.spec.name not in servers:
+                continue
+            for replica in state.allocations_of(record.id):
+                with trio.move_on_after(LOG_TIMEOUT_S), suppress(OrcaError):
+                    request = ReadCpuTime(project=update.preview, allocation=replica.id)
+                    times[replica.id] = (await self._ask(replica.node, request)).cpu_ns
+        return times
+
     async def last_lines(self, service: ServiceId) -> tuple[str, ...]:
         """Return the end of the log that best explains why `service` has failed. Never raises."""
         state = self.replica.state
@@ -95,8 +138,8 @@ class Checks:
 
         for replica in state.allocations_of(record.id)[-1:]:
             with trio.move_on_after(LOG_TIMEOUT_S), suppress(OrcaError):
-                response = await self._ask(replica.node, ReadLog(project=record.spec.project, allocation=replica.id))
-                return response.lines
+                request = ReadLog(project=record.spec.project, allocation=replica.id, lines=LOG_LINES)
+                return (await self._ask(replica.node, request)).lines
         return ()
 
     def _ready_replica(self, project: ProjectName, spec: ServiceSpec) -> Allocation | None:

@@ -1,8 +1,8 @@
 """Choose the pages of a project, and compare what the checks have found before and after a release. No I/O."""
 
-import re
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from typing import Final
+
+from msgspec.structs import replace
 
 from node.services.updates.postgres_images import COLLATION_ADVICE, DIRECTORY_ADVICE
 from node.workloads.inspection.messages import Page
@@ -11,11 +11,6 @@ from orca.model.postgres import describe_major_change
 from orca.model.published_ports import relays_of
 from orca.model.spec import RouteSpec, ServiceSpec
 from orca.model.updates.findings import DatabaseFinding, Findings, PageFinding
-
-_TRANSIENT_TABLE: Final = re.compile(
-    r"(?:^|[._])(?:\w*cache|session|queue|job|task|lock|token|nonce|te?mp|sqlite)s?(?:_\w*)?$", re.IGNORECASE
-)
-"""A healthy app empties such tables, often at an upgrade."""
 
 
 def pages_of(spec: ServiceSpec, project: Sequence[ServiceSpec], paths: Sequence[str]) -> list[Page]:
@@ -76,9 +71,12 @@ def page_regressions(before: Findings, after: Findings) -> Iterator[str]:
 
 
 def is_starting(before: Findings, after: Findings) -> bool:
-    """Return whether a server does not respond yet. Many run their migrations before they listen."""
-    silent = (address for address, page in after.pages.items() if not page.status)
-    return any(address in before.pages and before.pages[address].status for address in silent)
+    """Return whether a server does not respond yet. While they migrate, many do not listen, or respond with 503."""
+    for address, page in after.pages.items():
+        earlier = before.pages.get(address)
+        if page.status in {0, 503} and earlier is not None and earlier.status not in {0, page.status}:
+            return True
+    return False
 
 
 def _describe_page(page: PageFinding) -> str:
@@ -100,14 +98,19 @@ def refreshed_databases(baseline: Findings, present: Mapping[str, DatabaseFindin
             databases[name] = earlier
         if database is not None and earlier.is_readable and not database.is_readable:
             databases[name] = earlier
+        elif database is not None:
+            databases[name] = replace(database, routine_tables=earlier.routine_tables)
     return databases
 
 
 def missing_databases(before: Findings, after: Findings, services: Collection[str]) -> Iterator[str]:
-    """Describe the databases that are gone, or not ready yet. A release may remove a server with its service."""
+    """Describe the servers that are gone, and the databases that are not ready yet.
+
+    A release may remove a server with its service. It may also remove a file, if the rows are in another one by then.
+    """
     for name, earlier in before.databases.items():
         database = after.databases.get(name)
-        if database is None and (not earlier.service or earlier.service in services):
+        if database is None and earlier.service in services:
             yield f"{name} is gone"
         elif database is not None and earlier.is_readable and not database.is_readable:
             yield f"{name} can no longer be read"
@@ -130,19 +133,6 @@ def unfit_databases(before: Findings, after: Findings) -> Iterator[str]:
             new_version = database.collations.get(collation, version)
             if new_version != version:
                 yield f"{name}: the collation {collation} changes from {version} to {new_version}. {COLLATION_ADVICE}"
-
-
-def lost_rows(before: Findings, after: Findings) -> Iterator[str]:
-    """Describe the databases in which a table has lost all rows, or most tables are gone. A few may be renamed."""
-    for name, database in after.databases.items():
-        earlier = before.databases.get(name)
-        if earlier is None or not database.is_readable:
-            continue
-        lasting = {table for table in earlier.filled_tables if not _TRANSIENT_TABLE.search(table)}
-        if emptied := sorted(lasting.intersection(database.empty_tables)):
-            yield f"{name} has lost all rows of {', '.join(emptied[:5])}"
-        elif 2 * len(database.filled_tables) < len(lasting):
-            yield f"{name} has rows in {len(database.filled_tables)} tables instead of {len(lasting)}"
 
 
 def describe_rehearsal(before: Findings, findings: Findings, duration_s: float) -> str:

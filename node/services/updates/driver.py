@@ -3,7 +3,7 @@
 import math
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, Final
 
 import structlog
@@ -12,8 +12,9 @@ from msgspec.structs import replace
 
 from consensus.driver import ReplicaDriver
 from consensus.state.cluster import ClusterState
-from consensus.state.commands.updates import ReportUpdate
+from consensus.state.commands.updates import ControlStage, ReportUpdate
 from consensus.state.releases import services_of
+from consensus.state.schema_gates import SchemaGate
 from consensus.state.update_queries import running_updates
 from consensus.state.update_records import UpdateRecord
 from node.core.proposer import Proposer
@@ -21,14 +22,16 @@ from node.core.wakeup import Wakeup
 from node.services.updates import comparison, policy
 from node.services.updates.beginning import state_after
 from node.services.updates.checks import Checks
+from node.services.updates.limits import Activity, limit_advice
+from node.services.updates.lost_rows import lost_rows, with_routine_tables
 from node.services.updates.policy import Action, Step
 from node.services.updates.postgres_images import failed_server_advice
 from node.services.updates.rehearsal import Rehearsal
 from orca.errors import OrcaError
 from orca.model.failover import WriteHold
-from orca.model.ids import ProjectName
+from orca.model.ids import ProjectName, ServiceId, service_id
 from orca.model.spec import ServiceSpec
-from orca.model.updates.findings import Findings
+from orca.model.updates.findings import Findings, PageFinding
 from orca.model.updates.progress import UpdatePhase
 
 _log = structlog.get_logger("orca.updates")
@@ -36,13 +39,27 @@ POLL_S: Final = 0.2
 RETRY_S: Final = 1.0
 STAYS_UP_S: Final = 5.0
 """How long a new release must work. An app without a health check is ready before it has read its data."""
+SAMPLE_S: Final = 10.0
+SETTLE_S: Final = 2.0
+_SETTLE_ROUNDS_MAX: Final = 3
+_SHOWN_LINES: Final = 6
+_IN_PREVIEW: Final = frozenset({UpdatePhase.CONTROL, UpdatePhase.REHEARSING})
+_EXEMPT_ADVICE: Final = "If the app can do without that data, name it in `--exempt` or `updates.exempt`"
 
 
 class _ChecksFailed(Exception):  # noqa: N818 - it is an outcome, which never leaves this module
     """The findings are worse than their baseline."""
 
 
-@dataclass(frozen=True, kw_only=True)
+class _DataAtRisk(_ChecksFailed):
+    """The release loses or damages data, which no limit of its rehearsal excuses."""
+
+
+class _Stalled(_ChecksFailed):
+    """The rehearsal shows no progress."""
+
+
+@dataclass(kw_only=True)
 class UpdateDriver:
     """Runs one update at a time.
 
@@ -56,6 +73,7 @@ class UpdateDriver:
     rehearsal: Rehearsal
     confirm_shut: Callable[[ProjectName], Awaitable[None]]
     confirm: Callable[[WriteHold], Awaitable[None]]
+    _activity: Activity | None = field(default=None, init=False)
 
     async def run(self) -> None:
         """Run until cancelled."""
@@ -80,15 +98,14 @@ class UpdateDriver:
         """Perform `step` until it is cancelled, which happens once it has had its effect."""
         _log.info("update", project=update.project, phase=update.phase.value, step=step.action.name, reason=step.reason)
         failing_since = math.inf
-        while step.action is not Action.WAIT:
+        while step.action is not Action.WAIT or (update.phase in _IN_PREVIEW and step.service is not None):
             try:
                 # A new leader's state may still show a phase that is long over.
                 await self.replica.read_barrier()
                 if self._due_work() == (update, step):
                     await self._perform(update, step)
             except _ChecksFailed as failure:
-                is_release_at_fault = policy.blames_release(self.replica.situation(), update)
-                await self._report(update, failure=str(failure), is_release_at_fault=is_release_at_fault)
+                await self._fail_checks(update, step, failure)
             except OrcaError as error:
                 _log.info("a step of an update failed", project=update.project, reason=error.message)
                 failing_since = min(failing_since, trio.current_time())
@@ -97,16 +114,27 @@ class UpdateDriver:
                     await self._report(update, failure="; ".join((error.message, *details)))
             await trio.sleep(RETRY_S)
 
-    async def _perform(self, update: UpdateRecord, step: Step) -> None:
+    async def _perform(self, update: UpdateRecord, step: Step) -> None:  # noqa: C901 - one case for each action
         match step.action:
             case Action.FAIL:
                 await self._fail(update, step)
+            case Action.WAIT:
+                await self._require_progress(update, step.reason)
+            case Action.SURVEY_PRODUCTION:
+                await self._survey_production(update)
+            case Action.CHECK_FIRST_RUN:
+                await self._check_control(update)
+                await self._report(update, control=ControlStage.STOPPING)
+            case Action.WATCH_FILES:
+                await self.checks.watch_files(update)
+                await self._report(update, control=ControlStage.SECOND_RUN)
             case Action.START_PREVIEW:
                 await self.checks.prepare(update, is_for_preview=True)
                 await self.rehearsal.deploy(update, self.replica.state)
             case Action.RECORD_BASELINE:
                 await self._record_baseline(update)
             case Action.UPDATE_PREVIEW:
+                await self.checks.watch_files(update)
                 await self.rehearsal.deploy(update, self._state_with_release(update))
             case Action.CHECK_PREVIEW:
                 await self._check_preview(update)
@@ -115,29 +143,62 @@ class UpdateDriver:
                 await self._report(update)
             case Action.CONFIRM_GATE:
                 await self._confirm_gate(update)
-            case Action.STOP_SERVICES | Action.KEEP_DATA:
-                await self._report(update, stops=step.stops)
+            case Action.STOP_SERVICES | Action.RESUME_SERVICES | Action.KEEP_DATA:
+                await self._report(update, stops=step.stops, resumes=step.resumes)
             case Action.CHECK_PRODUCTION:
                 await self._check_production(update)
 
+    async def _fail_checks(self, update: UpdateRecord, step: Step, failure: _ChecksFailed) -> None:
+        is_at_fault = policy.blames_release(self.replica.situation(), update) and not isinstance(failure, _Stalled)
+        reason = policy.control_failure(str(failure)) if update.phase is UpdatePhase.CONTROL else str(failure)
+        if isinstance(failure, _DataAtRisk):
+            await self._report(update, failure=reason, is_release_at_fault=is_at_fault)
+        else:
+            await self._fail(update, Step(Action.FAIL, reason, step.service, is_at_fault))
+
     async def _fail(self, update: UpdateRecord, step: Step) -> None:
-        lines = [step.reason]
+        log: list[str] = []
+        for service in self._suspects(update, step):
+            log += await self.checks.last_lines(service)
+
+        advice = ""
+        if update.phase in _IN_PREVIEW:
+            advice = limit_advice(self.replica.situation(), update, "\n".join((step.reason, *log)))
+        lines = [f"{step.reason}. {advice}" if advice else step.reason]
         if step.service is not None:
             lines += failed_server_advice(update, step.service)
-            lines += (f"  | {line}" for line in await self.checks.last_lines(step.service))
-        await self._report(update, failure="\n".join(lines), is_release_at_fault=step.is_release_at_fault)
+            lines += (f"  | {line}" for line in log[-_SHOWN_LINES:])
+        is_release_at_fault = step.is_release_at_fault and not advice
+        await self._report(update, failure="\n".join(lines), is_release_at_fault=is_release_at_fault)
 
-    async def _record_baseline(self, update: UpdateRecord) -> None:
-        """The copy must work like production, or a release that breaks the same pages would pass."""
+    def _suspects(self, update: UpdateRecord, step: Step) -> list[ServiceId]:
+        """Return the services whose logs may explain a failure. A page may fail because of any that has changed."""
+        if step.service is not None:
+            return [step.service]
+        records = services_of(self.replica.state, update.preview) if update.phase in _IN_PREVIEW else ()
+        return [record.id for record in records if service_id(update.project, record.spec.name) not in update.unchanged]
+
+    async def _survey_production(self, update: UpdateRecord) -> None:
+        """Note which tables have rows before they are copied, to see which of them the control empties."""
+        specs = _running_specs(self.replica.state, update.project)
+        databases = await self.checks.read_databases(update.project, specs)
+        await self._report(update, baseline=Findings(databases=databases), control=ControlStage.FIRST_RUN)
+
+    async def _check_control(self, update: UpdateRecord) -> dict[str, PageFinding]:
+        """Return the pages once the copy works like production. Otherwise a release that breaks them would pass."""
         specs = _running_specs(self.replica.state, update.project)
         production = await self.checks.inspect(update, update.project, specs)
-        try:
-            findings = await self._wait_for_baseline(replace(update, baseline=production), update.preview, specs)
-        except _ChecksFailed as failure:
-            raise _ChecksFailed(policy.control_failure(str(failure))) from failure
+        findings = await self._wait_for_baseline(replace(update, baseline=production), update.preview, specs)
+        return production.pages | findings.pages
 
+    async def _record_baseline(self, update: UpdateRecord) -> None:
+        pages = await self._check_control(update)
+        await self.checks.unused_data(update)
+
+        specs = _running_specs(self.replica.state, update.project)
         databases = await self.checks.read_databases(update.preview, specs, verifies=True)
-        await self._report(update, baseline=Findings(pages=production.pages | findings.pages, databases=databases))
+        baseline = Findings(pages=pages, databases=with_routine_tables(update.baseline, databases))
+        await self._report(update, baseline=baseline)
 
     async def _check_preview(self, update: UpdateRecord) -> None:
         specs = _running_specs(self._state_with_release(update), update.project)
@@ -146,7 +207,7 @@ class UpdateDriver:
 
         findings = replace(findings, databases=await self.checks.read_databases(update.preview, specs, verifies=True))
         for problem in comparison.unfit_databases(update.baseline, findings):
-            raise _ChecksFailed(problem)
+            raise _DataAtRisk(problem)
         await self._report(
             update,
             rehearsal=comparison.describe_rehearsal(update.baseline, findings, duration_s),
@@ -159,6 +220,15 @@ class UpdateDriver:
         await self.confirm_shut(update.project)
         specs = _running_specs(self.replica.state, update.project)
         present = await self.checks.read_databases(update.project, specs)
+
+        # A worker may still be emptying a queue, and the new release would be blamed for finishing that.
+        for _ in range(_SETTLE_ROUNDS_MAX if present else 0):
+            await trio.sleep(SETTLE_S)
+            earlier = present
+            present = await self.checks.read_databases(update.project, specs)
+            if present == earlier:
+                break
+
         databases = comparison.refreshed_databases(update.baseline, present)
         await self._report(update, baseline=replace(update.baseline, databases=databases))
 
@@ -177,7 +247,7 @@ class UpdateDriver:
         """Return the findings in `project` once they are as good as the baseline. Raises _ChecksFailed."""
         baseline = update.baseline
         is_new_release = update.phase in {UpdatePhase.REHEARSING, UpdatePhase.APPLYING}
-        if is_new_release:
+        if is_new_release or (update.phase, update.control) == (UpdatePhase.CONTROL, ControlStage.SECOND_RUN):
             await trio.sleep(STAYS_UP_S)
 
         # The present release has no migration to wait for, and may be waiting for the outside in vain.
@@ -186,18 +256,35 @@ class UpdateDriver:
             findings = await self.checks.inspect(update, project, specs)
             problems = list(comparison.page_regressions(baseline, findings))
             problems += comparison.missing_databases(baseline, findings, [spec.name for spec in specs])
-            if is_new_release:
-                problems += comparison.lost_rows(baseline, findings)
             for problem in comparison.unfit_databases(baseline, findings):
-                raise _ChecksFailed(problem)
-            if not problems:
+                raise _DataAtRisk(problem)
+            losses = list(lost_rows(baseline, findings, update.exempt)) if is_new_release else []
+            if update.phase is UpdatePhase.REHEARSING and not problems:
+                losses += await self.checks.unused_data(update)
+            if not problems and not losses:
                 return findings
 
-            if not comparison.is_starting(baseline, findings):
+            if comparison.is_starting(baseline, findings):
+                await self._require_progress(update, "; ".join(problems))
+            else:
                 give_up_at = min(give_up_at, trio.current_time() + policy.patience_s(update))
             if trio.current_time() > give_up_at:
+                if losses:
+                    raise _DataAtRisk(f"{'; '.join((*problems, *losses))}. {_EXEMPT_ADVICE}")
                 raise _ChecksFailed("; ".join(problems))
             await trio.sleep(RETRY_S)
+
+    async def _require_progress(self, update: UpdateRecord, problem: str) -> None:
+        """Raise _Stalled if the preview has `problem`, and has been idle for long. Other updates may be waiting."""
+        if update.phase not in _IN_PREVIEW or self.replica.state.schema < SchemaGate.UPDATE_CONTROLS:
+            return
+        if self._activity is None or self._activity.stage != (update.id, update.phase, update.control):
+            self._activity = Activity(update, trio.current_time())
+        activity = self._activity
+        if trio.current_time() >= activity.sampled_at + SAMPLE_S:
+            cpu_times = await self.checks.cpu_times(update)
+            if verdict := activity.add_sample(cpu_times, trio.current_time()):
+                raise _Stalled(f"{problem}, and {verdict}")
 
     def _state_with_release(self, update: UpdateRecord) -> ClusterState:
         assert update.release is not None, "a running update has its release"

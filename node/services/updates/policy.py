@@ -6,7 +6,9 @@ from typing import Final, NamedTuple
 
 from consensus.scheduler.context import SchedulingContext
 from consensus.scheduler.reconciliation.allocation_health import is_ready, is_terminal
+from consensus.scheduler.reconciliation.dependencies import awaited_dependency
 from consensus.scheduler.reconciliation.rollout_progress import CRASH_LOOP_RESTARTS
+from consensus.state.commands.updates import ControlStage
 from consensus.state.preview_queries import has_failed
 from consensus.state.records import ServiceRecord
 from consensus.state.releases import next_release, services_of
@@ -39,13 +41,17 @@ class Action(enum.Enum):
 
     WAIT = enum.auto()
     FAIL = enum.auto()
+    SURVEY_PRODUCTION = enum.auto()
     START_PREVIEW = enum.auto()
+    CHECK_FIRST_RUN = enum.auto()
+    WATCH_FILES = enum.auto()
     RECORD_BASELINE = enum.auto()
     UPDATE_PREVIEW = enum.auto()
     CHECK_PREVIEW = enum.auto()
     FETCH_IMAGES = enum.auto()
     CONFIRM_GATE = enum.auto()
     STOP_SERVICES = enum.auto()
+    RESUME_SERVICES = enum.auto()
     KEEP_DATA = enum.auto()
     CHECK_PRODUCTION = enum.auto()
 
@@ -63,6 +69,7 @@ class Step(NamedTuple):
     is_release_at_fault: bool = False
     replicas: tuple[tuple[AllocationId, int], ...] = ()
     stops: tuple[ServiceId, ...] = ()
+    resumes: tuple[ServiceId, ...] = ()
 
 
 def next_step(situation: SchedulingContext, update: UpdateRecord) -> Step:
@@ -75,6 +82,8 @@ def next_step(situation: SchedulingContext, update: UpdateRecord) -> Step:
         return step
 
     reason = f"after {format_duration(round(limit_s))}, {step.reason or 'the checks have not passed'}"
+    if update.phase is UpdatePhase.REHEARSING:  # the limit is Orca's, and the release may only be slow
+        return Step(Action.FAIL, f"{reason}. No rehearsal may take longer, so deploy without one", step.service)
     return Step(Action.FAIL, reason, step.service, blames_release(situation, update))
 
 
@@ -136,7 +145,8 @@ def _step_of_phase(situation: SchedulingContext, update: UpdateRecord) -> Step:
         case UpdatePhase.PREPARING | UpdatePhase.SHUTTING:
             return _preparation_step(situation, update)
         case UpdatePhase.KEEPING if checkpoint_of(situation.state, update) is None:
-            return _stopping_step(situation, update)
+            stopping = _stopping_step(situation, update, update.project)
+            return stopping or Step(Action.KEEP_DATA, "the data has not been kept")
         case UpdatePhase.APPLYING | UpdatePhase.RETURNING:
             return _once_healthy(situation, update, update.project, Action.CHECK_PRODUCTION)
         case _:
@@ -147,18 +157,25 @@ def _control_step(situation: SchedulingContext, update: UpdateRecord) -> Step:
     state = situation.state
     for refusal in postgres_refusals(state, (revision.spec for revision in update.pending_revisions)):
         return Step(Action.FAIL, refusal, is_release_at_fault=True)
-    if update.preview not in state.project_copies:
+    if update.control is ControlStage.SURVEYING:
+        return Step(Action.SURVEY_PRODUCTION, "the databases have not been read")
+    if update.preview not in state.project_copies and update.control in {None, ControlStage.FIRST_RUN}:
         return Step(Action.START_PREVIEW, "the copy has not been made")
     if problem := _preview_problem(situation, update):
         return Step(Action.FAIL, problem)
 
-    step = _once_healthy(situation, update, update.preview, Action.RECORD_BASELINE)
+    if update.control is ControlStage.STOPPING:
+        stopping = _stopping_step(situation, update, update.preview)
+        return stopping or Step(Action.WATCH_FILES, "the files of the copy are not watched")
+
+    check = Action.CHECK_FIRST_RUN if update.control is ControlStage.FIRST_RUN else Action.RECORD_BASELINE
+    step = _once_healthy(situation, update, update.preview, check)
     return step._replace(reason=control_failure(step.reason)) if step.action is Action.FAIL else step
 
 
 def control_failure(problem: str) -> str:
     """Explain a `problem` of the present release in the preview."""
-    return f"it cannot be rehearsed, because the present release fails on a copy without outgoing traffic: {problem}"
+    return f"it cannot be rehearsed, because the present release fails on a copy: {problem}"
 
 
 def _rehearsal_step(situation: SchedulingContext, update: UpdateRecord) -> Step:
@@ -205,12 +222,15 @@ def _preparation_step(situation: SchedulingContext, update: UpdateRecord) -> Ste
     return Step(Action.FETCH_IMAGES, "the images have not been fetched")
 
 
-def _stopping_step(situation: SchedulingContext, update: UpdateRecord) -> Step:
-    """Stop each service after those that use it, so that a worker can finish the task that it has taken."""
-    records = situation.state.service_table.of_projects(update.project)
+def _stopping_step(situation: SchedulingContext, update: UpdateRecord, project: ProjectName) -> Step | None:
+    """Return the step that stops `project`; None once nothing runs.
+
+    Each service stops after those that use it, so that a worker can finish the task that it has taken.
+    """
+    records = situation.state.service_table.of_projects(project)
     running = [record for record in records if _is_running(situation, record)]
     if not running:
-        return Step(Action.KEEP_DATA, "the data has not been kept")
+        return None
 
     # Nobody can stop a lost replica, or tell that it has ended. Clients must not wait for its node to return.
     for record in running:
@@ -224,13 +244,17 @@ def _stopping_step(situation: SchedulingContext, update: UpdateRecord) -> Step:
     servers = {database.service for database in update.baseline.databases.values()}
     due = [record for record in unneeded if record.spec.name not in servers] or unneeded
 
-    stops = tuple(record.id for record in due if not record.is_stopped)
+    stops = tuple(record.id for record in due if not record.is_stopped and record.id not in update.suspended)
     action = Action.STOP_SERVICES if stops else Action.WAIT
     return Step(action, f"{display_name(due[0].id)} has not stopped", stops=stops)
 
 
 def _is_running(situation: SchedulingContext, record: ServiceRecord) -> bool:
-    return any(not is_terminal(situation.statuses.get(replica.id)) for replica in situation.allocations[record.id])
+    for replica in situation.allocations[record.id]:
+        status = situation.statuses.get(replica.id)
+        if status is None or not (is_terminal(status) or status.is_suspended):
+            return True
+    return False
 
 
 def wanted_replicas(situation: SchedulingContext, service: ServiceId) -> list[Allocation]:
@@ -256,10 +280,16 @@ def _once_healthy(situation: SchedulingContext, update: UpdateRecord, project: P
             if failure := _failure_of(situation, update, record):
                 return Step(Action.FAIL, failure, record.id, blames_release(situation, update))
 
+    # A suspended service starts in the order of the dependencies, as a new one does.
+    suspended = [record for record in services if record.id in update.suspended]
+    if due := tuple(record.id for record in suspended if awaited_dependency(situation, record) is None):
+        return Step(Action.RESUME_SERVICES, f"{display_name(due[0])} has not been started", resumes=due)
+
     restarts = []
+    services.sort(key=lambda record: record in suspended)  # what they wait for explains more
     for record in services:
         waiting = Step(Action.WAIT, f"{display_name(record.id)} is not healthy", record.id)
-        if record.rollout.state is not RolloutState.COMPLETED:
+        if record.rollout.state is not RolloutState.COMPLETED or record in suspended:
             return waiting
         for replica in wanted_replicas(situation, record.id):
             status = situation.statuses.get(replica.id)
@@ -278,7 +308,7 @@ def _failure_of(situation: SchedulingContext, update: UpdateRecord, record: Serv
     # Without a health check, a replica that lasts a second has completed its rollout, and nothing else would fail it.
     for replica in wanted_replicas(situation, record.id):
         status = situation.statuses.get(replica.id)
-        is_new = replica.created_at_ms >= update.began_at_ms
+        is_new = replica.created_at_ms >= update.began_at_ms or record.id in update.unchanged
         if is_new and status is not None and status.phase is Phase.BACKOFF and status.restarts >= CRASH_LOOP_RESTARTS:
             return f"{display_name(record.id)} keeps crashing: {status.reason}"
     return ""

@@ -1,7 +1,14 @@
 """Describe the progress of an update. No I/O."""
 
+from collections.abc import Callable
+
+from msgspec.structs import replace
+
+from consensus.state.cluster import ClusterState
+from consensus.state.update_queries import running_updates
 from consensus.state.update_records import UpdateRecord
 from orca.model.event import Severity
+from orca.model.ids import ProjectName
 from orca.model.updates.progress import UPDATE_STEPS, UpdatePhase, UpdateView
 
 
@@ -17,6 +24,12 @@ def update_view(update: UpdateRecord) -> UpdateView:
         text += f" (clients waited for {waited_s:.0f} s)"
     if update.failure:
         text += f": {update.failure}"
+    if update.phase is UpdatePhase.UNDONE and update.has_data:
+        text = text.removesuffix(".")
+        text += (
+            ".\nWhat was written to the volumes since the new release started is set aside in a snapshot, unless a full "
+            f"pool has needed the space. `orca restore {update.project} --list` names it"
+        )
 
     return UpdateView(
         id=update.id,
@@ -30,6 +43,23 @@ def update_view(update: UpdateRecord) -> UpdateView:
         failure=update.failure,
         waited_s=waited_s,
     )
+
+
+def queued_view(state: ClusterState, update: UpdateRecord, can_access: Callable[[ProjectName], bool]) -> UpdateView:
+    """Return `update` as the API shows it, with the update that it waits for if it does not have the turn."""
+    view = update_view(update)
+    if update.phase.has_ended:
+        return view
+    first = running_updates(state)[0]
+    if first.project == update.project:
+        return view
+    if not can_access(first.project):
+        return replace(view, text="waiting for its turn, after the update of another project")
+
+    text = f"waiting for its turn, after the update of {first.project}"
+    if not first.phase.affects_production:
+        text += f"; `orca updates skip {first.project}` cancels that one"
+    return replace(view, text=text)
 
 
 def severity_of(update: UpdateRecord) -> Severity:

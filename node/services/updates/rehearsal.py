@@ -17,7 +17,7 @@ from orca.model.core_api_view import ChangeReply, DeployRequest
 from orca.model.ids import BlobDigest, service_id
 from orca.model.image_pin import pin_of
 from orca.model.ingress import IngressSpec
-from orca.model.preview import CopyRequest
+from orca.model.preview import Allowance, CopyRequest
 from orca.model.roles_and_ca_states import Author
 from orca.model.secrets import secret_id
 from orca.model.spec import ServiceSpec, blobs_of
@@ -57,7 +57,12 @@ class Rehearsal:
             for digest in blobs_of(spec):
                 await self.fetch_blob(digest)
 
-        is_control = update.phase is UpdatePhase.CONTROL
+        new_copy = CopyRequest(
+            source=update.project,
+            expires_s=LIFETIME_S,
+            allows=(Allowance.OUTGOING,) if update.allows_outgoing else (),
+            budget_bytes=update.budget_bytes,
+        )
         request = DeployRequest(
             specs=tuple(specs),
             prune=True,
@@ -67,14 +72,14 @@ class Rehearsal:
             has_secret_values=True,
             credentials=credentials.values_in(update.project, stored),
             # The second deploy names no source, so that it fails if the preview has gone meanwhile.
-            copy=CopyRequest(source=update.project, expires_s=LIFETIME_S) if is_control else CopyRequest(),
+            copy=new_copy if update.phase is UpdatePhase.CONTROL else CopyRequest(),
         )
         pins = {service_id(update.preview, spec.name): pin_of(spec) for spec in stored}
         await self.deploy_services(request, by=Author(actor=update.actor), deployer=Deployer(pins=pins))
 
 
 def _in_preview(update: UpdateRecord, spec: ServiceSpec, *, is_stopped: bool) -> ServiceSpec:
-    """Remove the routes. Every preview also loses its ports, its schedules and its outgoing traffic."""
+    """Remove the routes. Every preview also loses its ports, its schedules and by default its outgoing traffic."""
     # The data has had the present release's migration. A job after a deploy usually tells the outside world about it.
     migration = None if update.phase is UpdatePhase.CONTROL else spec.deploy.before
     rollout = replace(spec.deploy, before=migration, after=None, auto_rollback=False)

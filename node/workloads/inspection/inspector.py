@@ -21,8 +21,19 @@ from node.mesh.rpc import Rpc
 from node.mesh.stream_purpose import Purpose
 from node.runtime.interface import Runtime
 from node.workloads.health.probe_runner import exec_through
-from node.workloads.inspection.messages import FetchPages, Inspection, Prepare, ReadDatabases, ReadLog, Request
+from node.workloads.inspection.messages import (
+    CompareFiles,
+    FetchPages,
+    Inspection,
+    Prepare,
+    ReadCpuTime,
+    ReadDatabases,
+    ReadLog,
+    Request,
+    WatchFiles,
+)
 from node.workloads.inspection.pages import fetch_page
+from node.workloads.inspection.rehearsed_files import RehearsedFiles
 from node.workloads.inspection.servers import describe_server
 from node.workloads.inspection.sqlite_files import describe_sqlite_files
 from node.workloads.runtime_factory import Runtimes
@@ -37,7 +48,6 @@ from orca.model.updates.findings import DatabaseFinding, Findings, PageFinding
 
 TIMEOUT_S: Final = 3600.0
 """A pull or an integrity check can take long. The update's own deadline usually comes first."""
-_LOG_LINES: Final = 6
 _LINE_MAX: Final = 200
 
 
@@ -51,6 +61,7 @@ class Inspector:
         self._runtimes = runtimes
         self._pool = pool
         self._scratch = trio.Lock()
+        self.files = RehearsedFiles(lambda: self._replica.state, runtimes.docker)
 
         read_request: Callable[[bytes, NodeId], Request] = reader(msgspec.msgpack.Decoder(Request), "inspection")
         read_response = reader(msgspec.msgpack.Decoder(Inspection), "inspection result")
@@ -65,21 +76,33 @@ class Inspector:
         update = running_update(state, rehearsed_project(state, request.project))
         if update is None:
             raise ConflictError(f"{request.project} is not being updated")
+        return await self._respond(update, request)
 
+    async def _respond(self, update: UpdateRecord, request: Request) -> Inspection:
         match request:
             case FetchPages():
                 return Inspection(findings=Findings(pages=await self._fetch_pages(request)))
             case ReadDatabases():
-                return Inspection(findings=Findings(databases=await self._read_databases(request)))
+                databases = await self._read_databases(request)
+                if update.control is None:  # the leader may run an earlier release, which rejects this field
+                    databases = {name: replace(database, rows={}) for name, database in databases.items()}
+                return Inspection(findings=Findings(databases=databases))
             case ReadLog():
                 return Inspection(lines=await self._read_log(request))
+            case ReadCpuTime():
+                _, runtime = self._find(request.project, request.allocation)
+                return Inspection(cpu_ns=(await runtime.stats(request.allocation)).cpu_ns)
+            case CompareFiles():
+                return Inspection(lines=await self.files.compare(update))
+            case WatchFiles():
+                await self.files.watch(update, self._pool.live_data(update.preview))
             case Prepare():
                 await self._fetch_images(update)
                 if request.needs_room:
                     await self._check_memory(update.project)
-                return Inspection()
             case _:
                 assert_never(request)
+        return Inspection()
 
     def _find(self, project: ProjectName, allocation: AllocationId) -> tuple[ServiceSpec, Runtime]:
         state = self._replica.state
@@ -125,7 +148,7 @@ class Inspector:
     async def _read_log(self, request: ReadLog) -> tuple[str, ...]:
         _, runtime = self._find(request.project, request.allocation)
         redact = await self._redactor(request.allocation)
-        async with runtime.logs(request.allocation, tail=_LOG_LINES) as lines:
+        async with runtime.logs(request.allocation, tail=request.lines) as lines:
             return tuple([redact(line.text)[:_LINE_MAX] async for line in lines])
 
     async def _fetch_images(self, update: UpdateRecord) -> None:

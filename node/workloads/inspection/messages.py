@@ -40,9 +40,24 @@ class ReadDatabases(_Request, frozen=True, kw_only=True, tag="databases"):
 
 
 class ReadLog(_Request, frozen=True, kw_only=True, tag="log"):
-    """Asks for the last lines of a replica."""
+    """Asks for the last `lines` of a replica."""
 
     allocation: AllocationId
+    lines: int = 6
+
+
+class ReadCpuTime(_Request, frozen=True, kw_only=True, tag="cpu"):
+    """Asks how much CPU time a replica has used. Since schema 7."""
+
+    allocation: AllocationId
+
+
+class WatchFiles(_Request, frozen=True, kw_only=True, tag="watch"):
+    """Begins to record which files a stopped rehearsal uses in its next run. Since schema 7."""
+
+
+class CompareFiles(_Request, frozen=True, kw_only=True, tag="files"):
+    """Asks which data of the control a release ignores. The control gets it too, once it works. Since schema 7."""
 
 
 class Prepare(_Request, frozen=True, kw_only=True, tag="prepare"):
@@ -56,6 +71,7 @@ class Inspection(msgspec.Struct, frozen=True, kw_only=True):
 
     findings: Findings = Findings()
     lines: tuple[str, ...] = ()
+    cpu_ns: int = 0
 
 
-Request: TypeAlias = FetchPages | ReadDatabases | ReadLog | Prepare
+Request: TypeAlias = FetchPages | ReadDatabases | ReadLog | ReadCpuTime | WatchFiles | CompareFiles | Prepare

@@ -15,45 +15,44 @@ from node.app_data.backups.server_scripts import MYSQL_LOGIN
 from node.app_data.backups.tar_summary import Database, printable
 from node.workloads.trials.integrity_checks import CHECKS, Run
 from orca.errors import ConflictError
-from orca.model.updates.findings import DatabaseFinding
+from orca.model.updates.findings import ROWS_MAX, TABLES_MAX, DatabaseFinding
 
 DESCRIBE_S: Final = 60.0
-_TABLES_MAX: Final = 1000
 _DAMAGE_MAX: Final = 300
 # Before version 15, Postgres does not know the version of a database's default collation, which is that of libc.
-_POSTGRES: Final = r"""
-query() { psql -XAtwq -v ON_ERROR_STOP=1 "$@"; }
+_POSTGRES: Final = rf"""
+query() {{ psql -XAtwq -v ON_ERROR_STOP=1 "$@"; }}
 export PGDATABASE=template1 PGOPTIONS='-c search_path=pg_catalog -c lock_timeout=5s'
 echo "major $(cut -d . -f 1 "$PGDATA/PG_VERSION")"
 query -c "select 'identity ' || system_identifier from pg_control_system()" || exit
-defaults() {
+defaults() {{
   query -c "select distinct format('collation %s %s', datcollate, coalesce($1, 'none')) from pg_database $2"
-}
+}}
 defaults 'pg_database_collation_actual_version(oid)' 2>/dev/null ||
   defaults "nullif('$(getconf GNU_LIBC_VERSION | tr -dc 0-9.)', '')" "where datcollate !~ '^(C|POSIX)($|[.])'"
 query -c 'select datname from pg_database where datallowconn and not datistemplate' | while IFS= read -r PGDATABASE; do
   query <<'END' || exit
 select format('collation %s %s', collname, coalesce(pg_collation_actual_version(oid), 'none')) from pg_collation
   where collprovider <> 'd' and oid in (select unnest(indcollation) from pg_index);
-select format('select case when exists (select from only %s) then %L else %L end || %L',
-    oid::regclass, 'filled ', 'empty ', current_database() || '.' || oid::regclass)
-  from pg_class where relkind = 'r' and relpersistence = 'p' and oid >= 16384 order by 1 limit 1000 \gexec
+select format('select %L || count(*) || %L from (select from only %s limit {ROWS_MAX}) as counted',
+    'rows ', ' ' || current_database() || '.' || oid::regclass, oid::regclass)
+  from pg_class where relkind = 'r' and relpersistence = 'p' and oid >= 16384 order by 1 limit {TABLES_MAX} \gexec
 END
 done
-"""
-_MYSQL: Final = r"""
+"""  # noqa: S608 - only constants are inserted
+_MYSQL: Final = rf"""
 log_in || exit
-query() { "$client" --user="$user" -NB --raw "$@"; }
+query() {{ "$client" --user="$user" -NB --raw "$@"; }}
 query -e "select concat('directory ', @@datadir)" || exit
 query <<'END' | query
-select concat('select concat(if(exists(select 1 from `', replace(table_schema, '`', '``'), '`.`',
-    replace(table_name, '`', '``'), '`), ''filled '', ''empty ''), ',
-    quote(concat(table_schema, '.', table_name)), ');')
+select concat('select concat(''rows '', count(*), ', quote(concat(' ', table_schema, '.', table_name)),
+    ') from (select 1 from `', replace(table_schema, '`', '``'), '`.`', replace(table_name, '`', '``'),
+    '` limit {ROWS_MAX}) as counted;')
   from information_schema.tables
   where table_type in ('BASE TABLE', 'SYSTEM VERSIONED') and coalesce(engine, '') not in ('MEMORY', 'BLACKHOLE')
-    and table_schema not in ('information_schema', 'performance_schema', 'mysql', 'sys') order by 1 limit 1000;
+    and table_schema not in ('information_schema', 'performance_schema', 'mysql', 'sys') order by 1 limit {TABLES_MAX};
 END
-"""
+"""  # noqa: S608 - only constants are inserted
 _DESCRIPTIONS: Final = {Database.POSTGRES: CONNECT + _POSTGRES, Database.MYSQL: MYSQL_LOGIN + _MYSQL}
 
 
@@ -84,13 +83,20 @@ def parse_description(description: str) -> DatabaseFinding:
         name, _, version = value.rpartition(" ")
         collations.setdefault(name, set()).add(version)
 
+    rows = {}
+    for value in _values(description, "rows"):
+        count, _, table = value.partition(" ")
+        if count.isdecimal():
+            rows[table] = int(count[:9])
+
     return DatabaseFinding(
         is_readable=True,
         identity="".join(_values(description, "identity")[:1]),
         major=int(major[:3]) if major.isdecimal() else 0,
         collations={name: ", ".join(sorted(versions)) for name, versions in collations.items()},
-        filled_tables=_values(description, "filled"),
-        empty_tables=_values(description, "empty"),
+        filled_tables=tuple(table for table, count in rows.items() if count),
+        empty_tables=tuple(table for table, count in rows.items() if not count),
+        rows={table: count for table, count in rows.items() if count},
     )
 
 
@@ -103,4 +109,4 @@ def with_verdict(finding: DatabaseFinding, exit_code: int, output: str) -> Datab
 
 def _values(description: str, key: str) -> tuple[str, ...]:
     lines = [line for line in description.splitlines() if line.startswith(f"{key} ")]
-    return tuple(printable(line.removeprefix(f"{key} ")) for line in lines[:_TABLES_MAX])
+    return tuple(printable(line.removeprefix(f"{key} ")) for line in lines[:TABLES_MAX])

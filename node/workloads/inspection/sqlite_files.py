@@ -1,10 +1,8 @@
 """Find and describe the SQLite databases in a snapshot. Nothing can change that, so no file turns into a link."""
 
-import os
 import shutil
 import subprocess
 import sys
-from collections import deque
 from contextlib import suppress
 from itertools import islice
 from pathlib import Path
@@ -15,15 +13,12 @@ import trio
 from node.app_data.backups.repository.integrity_report import CHECK_S
 from node.app_data.backups.tar_summary import SQLITE_MAGIC, printable
 from node.workloads.inspection.servers import DESCRIBE_S, parse_description, with_verdict
+from node.workloads.inspection.top_directories import top_directories
 from orca import safe_paths
 from orca.child_processes import run_program
 from orca.errors import NotAvailableError
-from orca.model.updates.findings import DatabaseFinding
+from orca.model.updates.findings import ROWS_MAX, SQLITE_PREFIX, DatabaseFinding
 
-_DEPTH_MAX: Final = 4
-_ENTRIES_MAX: Final = 200
-"""A larger directory has uploads or code. Clients may be waiting, so the search leaves it out."""
-_DIRECTORIES_MAX: Final = 500
 _DATABASES_MAX: Final = 20
 _PAGE_BYTES_MIN: Final = 512
 
@@ -33,7 +28,7 @@ async def describe_sqlite_files(snapshot: Path, scratch: Path, *, verifies: bool
     findings = {}
     try:
         for path in await trio.to_thread.run_sync(_find, snapshot):
-            name = f"SQLite {printable(str(path.relative_to(snapshot)))}"
+            name = SQLITE_PREFIX + printable(str(path.relative_to(snapshot)))
             findings[name] = DatabaseFinding()
             if await trio.to_thread.run_sync(_copy, path, scratch):
                 with suppress(TimeoutError):
@@ -47,25 +42,9 @@ async def describe_sqlite_files(snapshot: Path, scratch: Path, *, verifies: bool
 
 
 def _find(snapshot: Path) -> list[Path]:
-    """Search the directories that are nearest to the top of the volumes. Blocks."""
-    found = []
-    directories = deque([snapshot])
-    for _ in range(_DIRECTORIES_MAX):
-        if not directories:
-            break
-        directory = directories.popleft()
-        depth = len(directory.relative_to(snapshot).parts)
-        with os.scandir(directory) as listing:
-            entries = list(listing if depth <= 1 else islice(listing, _ENTRIES_MAX + 1))
-        if depth > 1 and len(entries) > _ENTRIES_MAX:
-            continue
-
-        for entry in sorted(entries, key=lambda entry: entry.name):
-            if entry.is_dir(follow_symlinks=False) and depth < _DEPTH_MAX:
-                directories.append(Path(entry.path))
-            elif entry.is_file(follow_symlinks=False) and _is_database(Path(entry.path)):
-                found.append(Path(entry.path))
-    return found[:_DATABASES_MAX]
+    """Return the databases that are nearest to the top of the volumes. Blocks."""
+    files = (file for _, files in top_directories(snapshot) for file in files)
+    return list(islice(filter(_is_database, files), _DATABASES_MAX))
 
 
 def _is_database(path: Path) -> bool:
@@ -95,7 +74,8 @@ async def _describe(directory: Path, *, verifies: bool) -> DatabaseFinding:
     from node.app_data.backups.repository import sqlite_check_process
 
     command = [sys.executable, "-I", "-S", sqlite_check_process.__file__]
-    listed = await run_program([*command, "tables"], cwd=directory, stderr=subprocess.STDOUT, limit_s=DESCRIBE_S)
+    list_tables = [*command, "tables", str(ROWS_MAX)]
+    listed = await run_program(list_tables, cwd=directory, stderr=subprocess.STDOUT, limit_s=DESCRIBE_S)
     finding = DatabaseFinding() if listed.returncode else parse_description(listed.stdout.decode(errors="replace"))
     if not verifies:
         return finding

@@ -45,6 +45,9 @@ class FailureHandler:
         self._table.stop_probes(replica)
         if replica.must_end or replica.action is Action.STOP or replica.assignment is None or replica.is_over:
             return
+        if replica.is_suspended:  # it was meant to stop, perhaps under an earlier daemon
+            replica.may_have_run = False
+            return
         restart = replica.assignment.spec.restart
         replica.is_exit_unexplained = is_interrupted is None and depends_on_cause(restart, exited.exit_code)
         if replica.is_exit_unexplained:

@@ -183,7 +183,9 @@ class Reconciler:
             if replica.status is not fresh:
                 self._table.publish(replica)
         self._table.report(replica, revision=allocation.revision)
-        if replica.must_end:
+        if not replica.is_suspended:
+            self._table.report(replica, is_suspended=False)
+        if replica.must_end or replica.is_suspended:
             replica.next_try_at = None
         elif replica.action is None and replica.may_have_run and replica.has_exited:
             # The instance was listed before its assignment arrived.
@@ -331,6 +333,8 @@ class Reconciler:
             self._advance_to_end(replica)
         elif replica.is_over:
             return
+        elif replica.is_suspended:
+            self._suspend(replica)
         elif replica.is_exit_unexplained and replica.has_exited:
             self._table.run_action(replica, Action.EXPLAIN_EXIT)
         elif not replica.is_running:
@@ -341,6 +345,25 @@ class Reconciler:
             self._table.run_action(replica, Action.STOP)
         elif replica.status is None or replica.status.phase is not Phase.RUNNING:
             self._table.run_action(replica, Action.INSPECT)
+
+    def _suspend(self, replica: AllocationState) -> None:
+        """Stop the instance without removing it. The update that asks for this has drained its clients."""
+        self._table.stop_probes(replica)
+        if replica.is_running:
+            self._table.report(replica, phase=Phase.STOPPING, is_ready=False)
+            self._table.run_action(replica, Action.STOP)
+        else:
+            # Its next start is judged like that of a new replica, whatever crashes it has had before.
+            replica.deaths = 0
+            self._table.report(
+                replica,
+                phase=Phase.PENDING,
+                is_ready=False,
+                is_suspended=True,
+                reason=replica.wait_reason,
+                restarts=0,
+                endpoints=(),
+            )
 
     def _on_stale_fence(self, replica: AllocationState) -> None:
         """Stop an instance that runs under the wrong lease, unless the current lease is still unknown."""

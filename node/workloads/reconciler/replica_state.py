@@ -53,6 +53,11 @@ class AllocationState(msgspec.Struct, kw_only=True):
         return self.assignment is not None and self.assignment.permit.is_over
 
     @property
+    def is_suspended(self) -> bool:
+        """Whether it must stop, but keep its instance."""
+        return self.assignment is not None and self.assignment.permit.is_suspended
+
+    @property
     def has_lost_lease(self) -> bool:
         """Whether it lost its lease and must stop without draining."""
         return self.is_permit_revoked and self.assignment is not None and self.assignment.spec.singleton is not None

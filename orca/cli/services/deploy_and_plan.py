@@ -57,13 +57,13 @@ def _file_options() -> tuple[click.Parameter, ...]:
             help="Copy the data of this time, such as 2h or 14:30 (local unless it has a zone).",
         ),
         option("--expires", "expires_s", type=Duration(), help="Delete the preview and its data after this time."),
-        option("--budget", metavar="SIZE", help="Let the preview's volumes grow by this much, such as 5Gi."),
+        option("--budget", metavar="SIZE", help="Let a preview or rehearsal grow by this much, such as 5Gi."),
         option(
             "--allow",
             "allows",
             multiple=True,
             type=click.Choice(["outgoing", "schedules", "backups"]),
-            help="Lift a restriction of the preview for good (repeatable).",
+            help="Lift a restriction of the preview for good, or of the rehearsal (repeatable).",
         ),
     )
 
@@ -88,6 +88,8 @@ def _preview_request(values: dict[str, Any]) -> "CopyRequest | None":
     from orca.model.preview import LIFETIME_S_MAX, Allowance, CopyRequest
 
     source, expires_s = values["data_from"], values["expires_s"]
+    if values.get("rehearse") and source is None and values["data_at_ms"] is None and expires_s is None:
+        return None  # --budget and --allow are meant for the rehearsal's preview
     if source is not None and not source.removesuffix("/"):  # an unset variable must not make this a plain deploy
         raise InvalidRequestError("--data-from needs the name of a project")
     if expires_s is not None and not 1 <= expires_s <= LIFETIME_S_MAX:
@@ -111,12 +113,22 @@ def _rehearsal_request(values: dict[str, Any]) -> "RehearsalRequest | None":
     from orca.model.updates.progress import RehearsalRequest
     from orca.model.updates.setting import DOWNTIME_S_MAX, DOWNTIME_S_MIN, PAGE_PATTERN, PAGES_MAX
 
-    request = RehearsalRequest(check=tuple(values["pages"]), downtime_s=values["downtime_s"])
     if not values["rehearse"]:
-        if request != RehearsalRequest():
+        if values["pages"] or values["downtime_s"] is not None:
             raise InvalidRequestError("--check and --downtime need --rehearse")
+        if values["exempt"]:
+            raise InvalidRequestError("--exempt needs --rehearse")
         return None
 
+    request = RehearsalRequest(
+        check=tuple(values["pages"]),
+        downtime_s=values["downtime_s"],
+        exempt=tuple(values["exempt"]),
+        budget_bytes=None if values["budget"] is None else _budget_bytes(values["budget"]),
+        allows_outgoing="outgoing" in values["allows"],
+    )
+    if set(values["allows"]) - {"outgoing"}:
+        raise InvalidRequestError("a rehearsal runs no schedules or backups; it can only `--allow outgoing`")
     if values["adopt"]:
         raise InvalidRequestError("--rehearse and --adopt are mutually exclusive")
     if len(request.check) > PAGES_MAX or not all(re.match(PAGE_PATTERN, path) for path in request.check):
@@ -183,6 +195,7 @@ async def _load(
     option("--rehearse", is_flag=True, help="Try the release on a copy of the data first, and undo it if it fails."),
     option("--check", "pages", multiple=True, metavar="PATH", help="Page that a rehearsal compares (repeatable)."),
     option("--downtime", "downtime_s", type=Duration(), help="How long clients may wait after a rehearsal."),
+    option("--exempt", multiple=True, metavar="NAME", help="Table or file that a rehearsal may lose (repeatable)."),
     option("--note", default="", metavar="TEXT", help="Note to store with the revision; shown by orca history."),
     option("--lock", "takes_lock", is_flag=True, help="Block other deploys until this one finishes."),
     option(

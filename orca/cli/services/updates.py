@@ -63,7 +63,7 @@ async def _apply(session: Session, project: str, retry: bool, detach: bool) -> N
 
 @updates_command.subcommand("skip", _PROJECT, examples=["orca updates skip blog"])
 async def _skip(session: Session, project: str) -> None:
-    """Refuse the pending images, but not later ones."""
+    """Refuse the pending images, or cancel an update that is being rehearsed."""
     from orca.model.core_api_view import ChangeRequest
 
     async with session.client() as client:
@@ -81,7 +81,7 @@ def _show(reply: "UpdatesReply", project: str | None, console: "Console") -> Non
     if reply.images:
         rows = [[display_name(image.service), clean(image.image), clean(image.text)] for image in reply.images]
         console.table((Column("SERVICE"), Column("TAG"), Column("STATE")), rows)
-    else:
+    elif not (project and reply.updates):
         where = f" of project {clean(project)}" if project else ""
         console.line(f"no image{where} is followed; deploy with `x-orca: {{ updates: auto }}`, or `notify`", "dim")
 

@@ -1,6 +1,16 @@
 """What the checks of an update have found in a project."""
 
+from collections.abc import Iterable
+from fnmatch import fnmatchcase
+from typing import Final
+
 import msgspec
+
+ROWS_MAX: Final = 100_000
+"""Rows are counted only up to this number, because clients may be waiting."""
+TABLES_MAX: Final = 1000
+SQLITE_PREFIX: Final = "SQLite "
+"""A SQLite database is named by this and its path."""
 
 
 class _Finding(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True):
@@ -27,6 +37,10 @@ class DatabaseFinding(_Finding, frozen=True, kw_only=True):
     collations: dict[str, str] = {}
     filled_tables: tuple[str, ...] = ()
     empty_tables: tuple[str, ...] = ()
+    rows: dict[str, int] = {}
+    """The number of rows in each filled table. Since schema 7."""
+    routine_tables: tuple[str, ...] = ()
+    """In a baseline, the tables that the present release was seen to empty. Since schema 7."""
     is_verified: bool = False
     """Whether it has passed its own integrity check. If it has failed that, `damage` says how."""
     damage: str = ""
@@ -37,3 +51,9 @@ class Findings(_Finding, frozen=True, kw_only=True):
 
     pages: dict[str, PageFinding] = {}
     databases: dict[str, DatabaseFinding] = {}
+
+
+def is_exempt(name: str, patterns: Iterable[str]) -> bool:
+    """Return whether a pattern matches the table or path `name`, with or without its schema or directories."""
+    forms = (form for pattern in patterns for form in (pattern, f"*[./]{pattern}", f"{pattern}/*"))
+    return any(fnmatchcase(name, form) for form in forms)

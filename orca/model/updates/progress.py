@@ -6,19 +6,31 @@ import msgspec
 
 from orca.model.ids import ProjectName
 from orca.model.open_enum import OpenEnum
+from orca.model.preview import BUDGET_BYTES_MIN
 from orca.model.units import WallMs
-from orca.model.updates.setting import DOWNTIME_S_MAX, DOWNTIME_S_MIN, PAGE_PATTERN, PAGES_MAX
+from orca.model.updates.setting import (
+    DOWNTIME_S_MAX,
+    DOWNTIME_S_MIN,
+    EXEMPT_MAX,
+    EXEMPT_PATTERN,
+    PAGE_PATTERN,
+    PAGES_MAX,
+)
 
 REHEARSAL_MARK: Final = "rehearsed"
 """The git hook creates this file in its scratch directory, so that the node gives it the time for an update."""
 _Page = Annotated[str, msgspec.Meta(pattern=PAGE_PATTERN)]
+_Exemption = Annotated[str, msgspec.Meta(pattern=EXEMPT_PATTERN)]
 
 
 class RehearsalRequest(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True):
-    """Makes a deploy an update. Its fields override those of the project's `updates` setting."""
+    """Makes a deploy an update. Its fields override the project's `updates` setting, or add to its `exempt`."""
 
     check: Annotated[tuple[_Page, ...], msgspec.Meta(max_length=PAGES_MAX)] = ()
     downtime_s: Annotated[float, msgspec.Meta(ge=DOWNTIME_S_MIN, le=DOWNTIME_S_MAX)] | None = None
+    exempt: Annotated[tuple[_Exemption, ...], msgspec.Meta(max_length=EXEMPT_MAX)] = ()
+    budget_bytes: Annotated[int, msgspec.Meta(ge=BUDGET_BYTES_MIN, le=2**60)] | None = None
+    allows_outgoing: bool = False
 
 
 class UpdatePhase(OpenEnum):

@@ -5,6 +5,7 @@ import io
 import tarfile
 
 from tests.support.apps.images import IMAGES, push_app_image
+from tests.support.apps.sites import Site
 from tests.support.hosts.cluster import wait_for
 
 DOWNTIME_S = 300
@@ -12,6 +13,31 @@ IN_PRODUCTION = "! grep -q -e --update- /proc/self/mountinfo"
 """The path of a pooled volume has the name of its project."""
 ERASE_COMMENTS = "sqlite3 /db/comments.db 'delete from comments'"
 FAILS_IN_PRODUCTION = f"if {IN_PRODUCTION}; then {ERASE_COMMENTS}; exit 1; fi"
+
+
+class Notes(Site):
+    """A small site with a bind, and a relay that no release changes. A write adds a row."""
+
+    name = "notes"
+    timeout_s = DOWNTIME_S
+
+    def __init__(self, cluster):
+        super().__init__(cluster)
+        self._variables = {"DATABASE": "/data/notes.db", "TABLE": "notes", "PORT": "80", "MIGRATION": "true"}
+
+    def write(self, _host=None, _row=""):
+        response = self.request("/", "")
+        return response, response.status == 200
+
+    def release(self, options="--rehearse --downtime 150s", **changes):
+        """Deploy the last release that was applied with `changes` to its variables, and return the command's result."""
+        variables = self._variables | changes
+        lines = [f'{name}="{value}"\n' for name, value in variables.items()]
+        self.host.path(f"{self.name}/release.env").write_text("".join(lines))
+        done = self.shell(f"orca deploy {options}")
+        if done.code == 0 and "--detach" not in options:
+            self._variables = variables | {"MIGRATION": "true"}
+        return done
 
 
 def push_isso(cluster, build, script="true"):

@@ -1,12 +1,18 @@
-"""Isso is updated on a single server that only keeps history. Its visitors use a published port."""
+"""Isso is updated on a single server that only keeps history. Its visitors use a published port.
+
+The later steps update a small site whose releases treat their data in various ways.
+"""
 
 import json
 import re
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from http.server import BaseHTTPRequestHandler, HTTPServer
+from ipaddress import ip_address
 
 import pytest
 
+from node.services.updates.limits import IDLE_S_MIN
 from simulations.bench.browser import running_browser
 from tests.support.apps.failover import set_failover
 from tests.support.apps.images import push_app_image
@@ -15,6 +21,7 @@ from tests.support.apps.updates import (
     DOWNTIME_S,
     ERASE_COMMENTS,
     IN_PRODUCTION,
+    Notes,
     build_of,
     latest_update,
     push_isso,
@@ -24,6 +31,7 @@ from tests.support.apps.updates import (
 from tests.support.hosts.cluster import running_cluster, wait_for
 from tests.support.hosts.engines import current_docker
 from tests.support.hosts.network import entered
+from tests.support.waiting import until
 from tests.system.dashboard.page import Page
 
 pytestmark = pytest.mark.steps
@@ -160,3 +168,112 @@ def test_project_page_skips_one_image_and_applies_the_next(cluster, site):
         page.see(".card", "Last update", "The update is applied")
         assert page.problems() == []
     assert build_of(site, "isso") == "6"
+
+
+ROWS = 20
+SCANNER = """cd /srv; i=0
+until [ -e /tmp/scanned ]; do i=$((i + 1)); mkdir -p inbox/scans
+  echo $i >inbox/scans/.part && mv inbox/scans/.part inbox/scans/$i && echo $i >>inbox/log && echo $i; sleep 0.5
+done; true"""
+
+
+@pytest.fixture(scope="module")
+def notes(cluster):
+    notes = Notes(cluster)
+    cluster.hosts[0].run("mkdir", "-p", "/srv/inbox").good()
+    notes.release("").good()
+    for _ in range(ROWS):
+        notes.write()
+    notes.execute("relay", "echo mail > /var/spool/queued")
+    return notes
+
+
+def assert_nothing_is_lost(notes):
+    assert notes.request("/").text == str(ROWS)
+    assert notes.execute("relay", "cat /var/spool/queued") == "mail\n"
+
+
+def test_release_may_clean_up_like_the_present_one_and_move_its_data_within_the_volume(notes):
+    migration = "if [ ! -e /data/v2 ]; then mkdir /data/v2; mv /data/notes.db /data/v2/store.db; fi"
+    notes.release(DATABASE="/data/v2/store.db", MIGRATION=migration).good()
+    assert_nothing_is_lost(notes)
+
+
+@pytest.mark.parametrize(
+    ("changes", "problem"),
+    [
+        ({"DATABASE": "/home/app/store.db"}, "starts a new file outside its volumes, at /home/app/store.db"),
+        ({"DATABASE": "/data/v2/empty.db"}, "data/v2/store.db"),
+        (
+            {
+                "TABLE": "articles",
+                "MIGRATION": "python3 -c 'import sqlite3, sys; sqlite3.connect(sys.argv[1]).execute(sys.argv[2])' "
+                "/data/v2/store.db 'drop table notes'",
+            },
+            "has lost all rows of notes",
+        ),
+    ],
+    ids=["moved_out", "new_file", "dropped_table"],
+)
+def test_release_that_starts_without_the_rows_is_refused(notes, changes, problem):
+    failed = notes.release(**changes)
+    assert latest_update(notes)["phase"] == "refused", failed
+    assert problem in latest_update(notes)["failure"]
+    assert_nothing_is_lost(notes)
+
+
+def test_undo_keeps_what_the_host_wrote_into_a_bind_but_not_what_the_release_did(cluster, notes):
+    (host,) = cluster.hosts
+    damage = f"if {IN_PRODUCTION}; then sleep 2; rm -f /inbox/scans/*; echo x > /inbox/migrated; exit 1; fi"
+    with ThreadPoolExecutor() as pool:
+        scanner = pool.submit(host.run, "sh", "-c", SCANNER)
+        try:
+            failed = notes.release(MIGRATION=damage)
+        finally:
+            host.run("touch", "/tmp/scanned").good()
+        scans = set(scanner.result().out.split())
+
+    assert latest_update(notes)["phase"] == "undone", failed
+    assert "is set aside in a snapshot" in latest_update(notes)["text"]
+    assert notes.execute("relay", "ls /inbox").split() == ["log", "scans"]
+    assert scans <= set(notes.execute("relay", "cat /inbox/scans/*").split())
+    assert scans <= set(notes.execute("relay", "cat /inbox/log").split())
+    assert_nothing_is_lost(notes)
+
+
+@pytest.mark.parametrize(
+    ("migration", "limited", "advice", "lifted"),
+    [
+        ("fallocate -l 300M /data/large; rm /data/large", "--budget 32Mi", "updates.budget", ""),
+        (
+            "python3 -c 'import socket; socket.create_connection((str({address}), 8025))'",
+            "",
+            "--allow outgoing",
+            "--allow outgoing",
+        ),
+    ],
+    ids=["space", "outgoing"],
+)
+def test_limit_of_the_rehearsal_is_named_and_not_held_against_the_release(notes, migration, limited, advice, lifted):
+    migration = migration.format(address=int(ip_address(notes.cluster.client.address)))
+    failed = notes.release(f"--rehearse {limited}", MIGRATION=migration)
+    assert latest_update(notes)["phase"] == "abandoned", failed
+    assert advice in latest_update(notes)["failure"]
+
+    notes.release(f"--rehearse {lifted}", MIGRATION=migration).good()
+    assert_nothing_is_lost(notes)
+
+
+def test_stuck_rehearsal_is_named_by_the_update_that_waits_and_ends_by_itself(site, notes):
+    notes.release("--rehearse --downtime 150s --detach", PORT="8080").good()
+    site.prepare(4)
+    site.shell("orca deploy --rehearse --detach").good()
+    assert "after the update of notes" in site.shell("orca updates").good().out
+
+    assert "cancelled by" in site.shell("orca updates skip comments").good().out
+    assert latest_update(site)["phase"] == "abandoned"
+
+    until(lambda: latest_update(notes).get("ended_at_ms"), "the idle rehearsal has ended", 2 * IDLE_S_MIN)
+    assert latest_update(notes)["phase"] == "abandoned"
+    assert "has shown no progress" in latest_update(notes)["failure"]
+    assert_nothing_is_lost(notes)

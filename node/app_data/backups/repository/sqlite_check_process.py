@@ -2,7 +2,7 @@
 
 It prints what it found, and exits with 0, `DAMAGED` or `UNCHECKED`. An application wrote the file, so a process of root
 first confines itself to the directory and gives up its rights. It uses only the standard library. With the
-argument `tables`, it prints for each table whether that is `filled` or `empty` instead.
+argument `tables`, it prints the number of rows in each table instead, which it counts up to the next argument.
 """
 
 import contextlib
@@ -53,19 +53,20 @@ def check() -> tuple[int, str]:
     return (0, "") if problems == ["ok"] else (DAMAGED, "; ".join(problems))
 
 
-def list_tables() -> tuple[int, str]:
-    """Return a line for each ordinary table, which says whether it has rows."""
+def list_tables(rows_max: int) -> tuple[int, str]:
+    """Return a line for each ordinary table, with the number of its rows."""
     if _names_super_journal():
         return UNCHECKED, ""
     lines = []
     try:
         with contextlib.closing(sqlite3.connect(FILE)) as database:
             database.execute("pragma temp_store = memory")
-            tables = database.execute("select name from sqlite_master where type = 'table' and rootpage > 0").fetchall()
-            for (table,) in tables:
+            ordinary = "type = 'table' and rootpage > 0 and name not glob 'sqlite_*'"
+            for (table,) in database.execute(f"select name from sqlite_master where {ordinary}").fetchall():  # noqa: S608
                 quoted = table.replace('"', '""')
-                row = database.execute(f'select 1 from "{quoted}" limit 1').fetchone()  # noqa: S608 - it is quoted
-                lines.append(f"{'filled' if row else 'empty'} {table}")
+                query = f'select count(*) from (select 1 from "{quoted}" limit ?)'  # noqa: S608 - it is quoted
+                (rows,) = database.execute(query, (rows_max,)).fetchone()
+                lines.append(f"rows {rows} {table}")
     except sqlite3.Error:
         return UNCHECKED, ""
     return 0, "\n".join(lines)
@@ -73,6 +74,6 @@ def list_tables() -> tuple[int, str]:
 
 if __name__ == "__main__":
     _confine()
-    _code, _text = list_tables() if sys.argv[1:] == ["tables"] else check()
+    _code, _text = list_tables(int(sys.argv[2])) if sys.argv[1:2] == ["tables"] else check()
     sys.stdout.buffer.write(_text.encode(errors="replace"))
     sys.exit(_code)

@@ -53,5 +53,6 @@ async def test_sqlite_files_are_found_by_content_and_read_with_their_wal(tmp_pat
     assert findings.keys() == {"SQLite data/store", "SQLite data/broken.db"}
     store = findings["SQLite data/store"]
     assert (store.filled_tables, store.empty_tables, store.is_verified) == (('odd " name',), ("unused",), True)
+    assert store.rows == {'odd " name': 1}
     assert "not a database" in findings["SQLite data/broken.db"].damage
     assert not (tmp_path / "scratch").exists()

@@ -22,6 +22,11 @@ def test_services_inherit_the_setting_and_may_change_it_or_opt_out():
     assert [spec.updates for spec in compose("auto", "{updates: false}")] == [UpdateSetting(), None]
 
 
+def test_rehearsal_has_settings():
+    setting = compose("{exempt: sessions, budget: 5Gi, allow: [outgoing]}")[0].updates
+    assert setting == UpdateSetting(exempt=("sessions",), budget_bytes=5 * 2**30, allows_outgoing=True)
+
+
 def test_service_file_has_the_setting_and_a_run_does_not():
     (spec,) = load_text(b'updates = "notify"\n[[service]]\nname = "a"\nimage = "a"', filename="service.toml").specs
     assert spec.updates == UpdateSetting(mode=UpdateMode.NOTIFY)
@@ -29,7 +34,19 @@ def test_service_file_has_the_setting_and_a_run_does_not():
 
 
 @pytest.mark.parametrize(
-    "setting", ["true", "atuo", "{at: nightly}", "{wait: 91d}", "{check: [login]}", "{downtime: 1s}", "{when: 1}"]
+    "setting",
+    [
+        "true",
+        "atuo",
+        "{at: nightly}",
+        "{wait: 91d}",
+        "{check: [login]}",
+        "{downtime: 1s}",
+        "{when: 1}",
+        "{budget: 5}",
+        "{allow: [backups]}",
+        "{exempt: ['']}",
+    ],
 )
 def test_bad_value_is_reported_once(setting):
     with pytest.raises(InvalidSpecError) as raised:

@@ -30,6 +30,19 @@ def test_baseline_follows_the_tables_and_files_that_production_has_now():
     assert comparison.refreshed_databases(baseline, present) == present
 
 
+def test_baseline_keeps_the_tables_that_the_control_has_emptied():
+    baseline = Findings(databases={"db": replace(DATABASE, routine_tables=("shop.blocks",))})
+    assert comparison.refreshed_databases(baseline, {"db": DATABASE}) == baseline.databases
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "is_starting"), [(200, 0, True), (200, 503, True), (200, 500, False), (503, 503, False)]
+)
+def test_server_may_be_silent_or_unavailable_while_it_migrates(before, after, is_starting):
+    findings = [Findings(pages={"a.test/": PageFinding(status=status)}) for status in (before, after)]
+    assert comparison.is_starting(*findings) == is_starting
+
+
 def test_each_path_goes_to_the_service_that_the_ingress_would_choose():
     web = app("web", routes=(RouteSpec(domain="a.test", port=80),))
     api = app("api", routes=(RouteSpec(domain="a.test", path="/api", strip_path=True, port=81),))
@@ -72,19 +85,14 @@ def test_page_may_be_added_or_repaired_but_not_changed(before, after, location, 
         ({"collations": {"en_US.utf8": "2.36", "und-x-icu": "153"}}, ""),
         ({"damage": "bad index"}, "bad index"),
         ({"is_readable": False}, "no longer be read"),
-        ({"empty_tables": ("shop.blocks",)}, "all rows of shop.blocks"),
-        ({"empty_tables": ("shop.django_session", "shop.added")}, ""),
-        ({"filled_tables": ("shop.orders", "shop.accounts", "shop.blocks")}, ""),
-        ({"filled_tables": ("shop.migrations",)}, "instead of 3"),
     ],
 )
-def test_database_must_be_the_same_and_keep_its_rows(changes, problem):
+def test_database_must_be_the_same(changes, problem):
     before = Findings(databases={"Postgres in db": DATABASE})
     after = Findings(databases={"Postgres in db": replace(DATABASE, **changes)})
     problems = [
         *comparison.missing_databases(before, after, ["db"]),
         *comparison.unfit_databases(before, after),
-        *comparison.lost_rows(before, after),
     ]
     assert [problem in text for text in problems] == ([True] if problem else [])
 

@@ -6,12 +6,14 @@ from msgspec.structs import replace
 from consensus.state.backup_queries import needed_sources
 from consensus.state.commands import AcquireLock
 from consensus.state.commands.failover import SwitchProject
+from consensus.state.commands.following import SkipImages
 from consensus.state.commands.restores import CancelRestore
 from consensus.state.handlers.updates import abandon_updates
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
 from consensus.state.undone_releases import UndoneReleases
 from node.app_data.history.snapshot_restore import pool_work
 from node.services.updates.policy import REHEARSAL_S_MAX, Action, Step, downtime_problem, may_retry
+from node.services.updates.progress import queued_view
 from orca.errors import ConflictError, InvalidRequestError, NotAvailableError
 from orca.model.allocation import Phase
 from orca.model.failover import SnapshotId
@@ -223,8 +225,70 @@ def test_services_stop_before_those_that_they_depend_on():
     depends_on = (DependencySpec(service="db"),)
     world = UpdateWorld.running(version(1, depends_on=depends_on), version(1, "db", volume="rows"))
     world.begin_update(version(2, depends_on=depends_on))
+    world.go_to(UpdatePhase.SHUTTING)
     assert [step.stops for step in world.go_to(UpdatePhase.DONE) if step.stops] == [("shop/web",), ("shop/db",)]
     assert world.running_code() == {"web": "2", "db": "1"}
+
+
+@pytest.fixture
+def world_with_worker():
+    worker = version(1, "worker", depends_on=(DependencySpec(service="web"),))
+    world = UpdateWorld.running(version(1, volume="rows"), worker)
+    world.begin_update(version(2, volume="rows"), worker)
+    return world
+
+
+@pytest.mark.parametrize(
+    ("failing", "outcome"),
+    [
+        (None, UpdatePhase.DONE),
+        (UpdatePhase.KEEPING, UpdatePhase.ABANDONED),
+        (UpdatePhase.APPLYING, UpdatePhase.UNDONE),
+    ],
+)
+def test_unchanged_service_keeps_its_replica(world_with_worker, failing, outcome):
+    world = world_with_worker
+    replicas = world.state.allocations_of("shop/worker")
+    if failing is not None:
+        world.go_to(failing)
+        world.take_step()
+        world.report_phase(failure="no luck")
+    world.go_to(outcome)
+    assert world.state.allocations_of("shop/worker") == replicas
+    assert "worker" in world.running_code()
+
+
+def test_unchanged_service_waits_for_its_dependency_and_does_not_run_during_an_undo(world_with_worker):
+    world = world_with_worker
+    world.go_to(UpdatePhase.APPLYING)
+    (web,) = [one for one in world.state.allocations_of("shop/web") if one.revision == 2]
+    world.report(web.id, Phase.STARTING)
+    assert world.step().action is Action.WAIT
+
+    world.report(web.id, Phase.RUNNING, is_ready=True)
+    assert world.take_step().resumes == ("shop/worker",)
+    world.report_phase(failure="status 500")
+    world.run()
+    assert (world.restore.phase, world.running_code()) == (RestorePhase.REVERTING, {})
+
+
+def test_control_is_restarted_before_its_baseline_is_taken(world):
+    actions = [step.action for step in world.go_to(UpdatePhase.REHEARSING) if step.action is not Action.WAIT]
+    assert actions[-4:] == [Action.STOP_SERVICES, Action.WATCH_FILES, Action.RESUME_SERVICES, Action.RECORD_BASELINE]
+
+
+def test_update_uses_nothing_new_until_every_node_is_upgraded():
+    world = UpdateWorld.running(version(1), version(1, "db", volume="rows"), schema=6)
+    world.begin_update(version(2))
+    world.go_to(UpdatePhase.DONE)
+    assert (world.update.unchanged, world.update.control) == ((), None)
+
+
+@pytest.mark.parametrize("phase", [*BEFORE_THE_GATE, *BEHIND_THE_GATE])
+def test_user_can_cancel_an_update_until_the_gate_shuts(world, phase):
+    world.go_to(phase)
+    world.apply(SkipImages(request_id="skip", at_ms=world.at_ms, actor="ann", project="shop"))
+    assert world.update.phase is (UpdatePhase.ABANDONED if phase in BEFORE_THE_GATE else phase)
 
 
 def test_rehearsal_outlasts_the_rollouts_deadline_but_not_an_hour(world):
@@ -236,7 +300,7 @@ def test_rehearsal_outlasts_the_rollouts_deadline_but_not_an_hour(world):
     assert world.step().action is Action.WAIT
 
     world.at_ms += int(REHEARSAL_S_MAX * 1000)
-    world.go_to(UpdatePhase.REFUSED)
+    world.go_to(UpdatePhase.ABANDONED)
     assert "web is not healthy" in world.update.failure
 
 
@@ -267,6 +331,10 @@ def test_second_update_waits_for_its_turn_and_then_gets_its_whole_time(world):
     world.put(replace(version(1, volume="", failover=None), project="blog"))
     world.run()
     world.begin_update(replace(version(2, volume="", failover=None), project="blog"))
+    waiting = world.state.updates["blog"]
+    assert "after the update of shop" in queued_view(world.state, waiting, lambda _: True).text
+    assert "shop" not in queued_view(world.state, waiting, lambda project: project == "blog").text
+
     world.go_to(UpdatePhase.DONE)
     assert world.state.updates["blog"].phase_at_ms == world.update.phase_at_ms
 

@@ -1,0 +1,98 @@
+"""Find the tables whose rows a release has lost. No I/O.
+
+A table may lose all its rows only if the present release empties it too, the user has exempted it, or another table
+has gained them. That table may be in another database, as when a release migrates to a new file.
+"""
+
+from collections.abc import Collection, Iterator, Mapping
+from typing import Final, NamedTuple
+
+from msgspec.structs import replace
+
+from orca.model.updates.findings import SQLITE_PREFIX, TABLES_MAX, DatabaseFinding, Findings, is_exempt
+
+_NAMED_MAX: Final = 5
+
+
+class _Change(NamedTuple):
+    """The `rows` that a table has lost or gained. With `is_whole`, the table itself is gone or new."""
+
+    database: str
+    table: str
+    rows: int
+    is_whole: bool
+
+
+def with_routine_tables(production: Findings, control: Mapping[str, DatabaseFinding]) -> dict[str, DatabaseFinding]:
+    """Return the databases of the `control`, with the tables that it has emptied since it was copied."""
+    databases = dict(control)
+    for name, database in control.items():
+        if database.is_readable and name in production.databases:
+            emptied = set(production.databases[name].filled_tables).difference(database.filled_tables)
+            databases[name] = replace(database, routine_tables=tuple(sorted(emptied)))
+    return databases
+
+
+def lost_rows(before: Findings, after: Findings, exempt: Collection[str] = ()) -> Iterator[str]:
+    """Describe the databases in which tables have lost all their rows."""
+    gains = list(_gains(before, after))
+
+    # A table that was renamed or moved has exactly its rows. These are paired first, so that they excuse no other.
+    unpaired = []
+    for loss in _losses(before, after):
+        successors = [gain for gain in gains if gain.is_whole and gain.rows == loss.rows]
+        if successors:
+            gains.remove(max(successors, key=lambda gain: gain.table == loss.table))
+        else:
+            unpaired.append(loss)
+
+    lost: dict[str, list[str]] = {}
+    for loss in unpaired:
+        is_routine = loss.table in before.databases[loss.database].routine_tables
+        if is_routine or is_exempt(loss.table, exempt) or is_exempt(loss.database.removeprefix(SQLITE_PREFIX), exempt):
+            continue
+        if not (loss.is_whole and _take_rows(gains, loss.rows)):
+            lost.setdefault(loss.database, []).append(loss.table)
+
+    for name, tables in lost.items():
+        yield f"{name} has lost all rows of {', '.join(sorted(tables)[:_NAMED_MAX])}"
+
+
+def _take_rows(gains: list[_Change], rows: int) -> bool:
+    """Deduct the `rows` of a dropped table from the table that it was merged into, or those it was split into."""
+    takers = [gain for gain in gains if gain.rows >= rows][:1] or [gain for gain in gains if gain.is_whole]
+    if sum(gain.rows for gain in takers) < rows:
+        return False
+    for gain in takers:
+        taken = min(rows, gain.rows)
+        gains[gains.index(gain)] = gain._replace(rows=gain.rows - taken)
+        rows -= taken
+    return True
+
+
+def _losses(before: Findings, after: Findings) -> Iterator[_Change]:
+    for name, earlier in before.databases.items():
+        # A file that is gone has no tables. Other checks report a server that is gone, or cannot be read.
+        database = after.databases.get(name, DatabaseFinding(is_readable=not earlier.service))
+        if not database.is_readable:
+            continue
+        is_cut_short = len(database.filled_tables) + len(database.empty_tables) >= TABLES_MAX
+        for table in earlier.filled_tables:
+            is_gone = table not in database.empty_tables
+            if table not in database.filled_tables and not (is_gone and is_cut_short):
+                yield _Change(name, table, _rows(earlier, table), is_whole=is_gone)
+
+
+def _gains(before: Findings, after: Findings) -> Iterator[_Change]:
+    for name, database in after.databases.items():
+        earlier = before.databases.get(name, DatabaseFinding(is_readable=True))
+        for table in database.filled_tables:
+            rows = _rows(database, table) - _rows(earlier, table)
+            if earlier.is_readable and rows > 0:
+                is_new = table not in earlier.filled_tables and table not in earlier.empty_tables
+                yield _Change(name, table, rows, is_whole=is_new)
+
+
+def _rows(database: DatabaseFinding, table: str) -> int:
+    """Return the rows of a table. Before schema 7, all that is known is whether it has any."""
+    return database.rows.get(table, int(table in database.filled_tables))

@@ -1,0 +1,77 @@
+"""Decide whether a release uses the data that the control has used. No I/O.
+
+An image that looks for its data in another place starts empty, and is healthy. What gives it away is that it neither
+opens, moves nor replaces the files that are there. But a good release also leaves many files alone, so that counts only
+if there is evidence that they are the app's data:
+
+- The control has read from a volume, and the release leaves all of that volume's files alone.
+- The control has read and written in an entry at the top of a volume, and the release does nothing there.
+- The control has opened a SQLite database that has rows.
+- The release writes a file of the same name in another place.
+
+A release that migrates its data to a new file has to open or move the old one, so it passes.
+"""
+
+from collections.abc import Collection, Iterator
+from pathlib import PurePosixPath
+from typing import NamedTuple, TypeAlias
+
+from orca.model.updates.findings import is_exempt
+
+Paths: TypeAlias = frozenset[PurePosixPath]
+
+
+class FileUse(NamedTuple):
+    """What one run of a project has done. A path begins with its volume's name, or with `/` if it is in a container.
+
+    `read` and `untouched` have only files that had content when the run began.
+    """
+
+    read: Paths = frozenset()
+    written: Paths = frozenset()
+    untouched: Paths = frozenset()
+    touched: Paths = frozenset()
+    """The other files that had content: the run has opened, moved, replaced or deleted them."""
+
+
+def unused_data(
+    control: FileUse, release: FileUse, databases: Paths, server_volumes: Collection[str], exempt: Collection[str]
+) -> Iterator[str]:
+    """Describe the data that the release ignores. `databases` are the SQLite files that have rows.
+
+    A database server opens its files as they are queried, so `server_volumes` are judged only as a whole.
+    """
+    ignored = (control.read | databases) & release.untouched
+    for path in sorted(ignored):
+        if is_exempt(str(path), exempt):
+            continue
+        volume = PurePosixPath(path.parts[0])
+        is_of_server = volume.name in server_volumes
+
+        if not is_of_server and (twin := _twin(path, control, release)):
+            place = "outside its volumes, at" if twin.is_absolute() else "at"
+            yield f"the release does not open {path}, and starts a new file {place} {twin}"
+        elif path not in control.read:
+            continue
+        elif not _has_any(volume, release.touched):
+            yield f"the release opens no file of volume {volume}, in which the present one reads {path}"
+        elif not is_of_server and (path in databases or _is_in_abandoned_entry(path, control, release)):
+            yield f"the release does not open {path}, which the present one uses"
+
+
+def _twin(path: PurePosixPath, control: FileUse, release: FileUse) -> PurePosixPath | None:
+    """Return the file that the release has written in the place of `path`, if any."""
+    # Some apps give one name to a file in each of many directories.
+    known = control.written | control.touched | control.untouched
+    if any(other.name == path.name and other != path for other in known):
+        return None
+    return min((written for written in release.written if written.name == path.name), default=None)
+
+
+def _is_in_abandoned_entry(path: PurePosixPath, control: FileUse, release: FileUse) -> bool:
+    entry = PurePosixPath(*path.parts[:2])
+    return _has_any(entry, control.written) and not _has_any(entry, release.touched | release.written)
+
+
+def _has_any(top: PurePosixPath, paths: Paths) -> bool:
+    return any(path.is_relative_to(top) for path in paths)

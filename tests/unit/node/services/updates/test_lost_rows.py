@@ -1,0 +1,76 @@
+"""Which tables a release may empty or drop."""
+
+import pytest
+from msgspec.structs import replace
+
+from node.services.updates.lost_rows import lost_rows, with_routine_tables
+from orca.model.updates.findings import DatabaseFinding, Findings
+
+FILE = "SQLite data/app.db"
+BEFORE = {"posts": 20, "users": 3, "migrations": 7, "sessions": 5}
+
+
+def database(rows):
+    filled = {table: count for table, count in rows.items() if count}
+    empty = tuple(table for table, count in rows.items() if count == 0)
+    return DatabaseFinding(is_readable=True, filled_tables=tuple(filled), empty_tables=empty, rows=filled)
+
+
+def findings(**changes):
+    """Return the usual database with `changes`. A table of None is dropped."""
+    return Findings(databases={FILE: database(BEFORE | changes)})
+
+
+def lost_tables(before, after, exempt=()):
+    return [problem.rpartition(" rows of ")[2] for problem in lost_rows(before, after, exempt)]
+
+
+@pytest.mark.parametrize(
+    ("changes", "lost"),
+    [
+        ({"posts": 1, "added": 0}, []),
+        ({"posts": 0}, ["posts"]),
+        ({"sessions": 0}, ["sessions"]),
+        ({"users": 0, "migrations": 10}, ["users"]),
+        ({"posts": None, "articles": 0, "migrations": 8}, ["posts"]),
+        ({"posts": None, "articles": 19}, ["posts"]),
+        ({"posts": None, "users": None, "articles": 20}, ["users"]),
+        ({"posts": None, "articles": 20}, []),
+        ({"posts": 0, "articles": 20}, []),
+        ({"posts": None, "drafts": 5, "published": 15}, []),
+        ({"users": None, "posts": 23}, []),
+    ],
+)
+def test_rows_are_lost_unless_another_table_has_gained_them(changes, lost):
+    assert lost_tables(findings(), findings(**changes)) == lost
+
+
+@pytest.mark.parametrize(("posts", "lost"), [(20, []), (0, ["posts"])])
+def test_rows_may_move_to_another_file(posts, lost):
+    after = Findings(databases={"SQLite data/v2/app.db": database(BEFORE | {"posts": posts, "migrations": 8})})
+    assert lost_tables(findings(), after) == lost
+
+
+def test_control_decides_which_tables_are_emptied_as_a_routine():
+    control = with_routine_tables(findings(), findings(sessions=0).databases)
+    at_the_gate = Findings(databases={FILE: replace(database(BEFORE), routine_tables=control[FILE].routine_tables)})
+    assert lost_tables(at_the_gate, findings(sessions=0, posts=0)) == ["posts"]
+
+
+def test_table_that_was_empty_when_it_was_copied_is_no_routine():
+    assert with_routine_tables(findings(posts=0), findings(posts=0).databases)[FILE].routine_tables == ()
+
+
+@pytest.mark.parametrize(
+    ("pattern", "is_lost"), [("posts", False), ("shop.po*", False), ("app.db", False), ("osts", True), ("shop", True)]
+)
+def test_user_may_exempt_a_table_or_a_file(pattern, is_lost):
+    assert any(lost_rows(findings(**{"shop.posts": 9}), findings(), [pattern])) == is_lost
+
+
+def test_findings_of_an_earlier_release_have_no_counts():
+    def uncounted(**changes):
+        return Findings(databases={FILE: replace(database(BEFORE | changes), rows={})})
+
+    assert lost_tables(uncounted(), uncounted(posts=None, articles=20)) == []
+    assert lost_tables(uncounted(), uncounted(posts=None, articles=0)) == ["posts"]
