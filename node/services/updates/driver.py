@@ -222,12 +222,13 @@ class UpdateDriver:
         present = await self.checks.read_databases(update.project, specs)
 
         # A worker may still be emptying a queue, and the new release would be blamed for finishing that.
-        for _ in range(_SETTLE_ROUNDS_MAX if present else 0):
+        earlier = update.baseline.databases
+        for _ in range(_SETTLE_ROUNDS_MAX):
+            if all(name in earlier and database.rows == earlier[name].rows for name, database in present.items()):
+                break
             await trio.sleep(SETTLE_S)
             earlier = present
             present = await self.checks.read_databases(update.project, specs)
-            if present == earlier:
-                break
 
         databases = comparison.refreshed_databases(update.baseline, present)
         await self._report(update, baseline=replace(update.baseline, databases=databases))

@@ -187,7 +187,7 @@ def _rehearsal_step(situation: SchedulingContext, update: UpdateRecord) -> Step:
 
     for record in services_of(situation.state, update.preview):
         if _is_running(situation, record):
-            return Step(Action.WAIT, f"{display_name(record.id)} has not stopped")
+            return Step(Action.WAIT, f"{display_name(record.id)} has not stopped", record.id)
     return Step(Action.UPDATE_PREVIEW, "the copy has not got the release")
 
 
@@ -235,7 +235,8 @@ def _stopping_step(situation: SchedulingContext, update: UpdateRecord, project: 
     # Nobody can stop a lost replica, or tell that it has ended. Clients must not wait for its node to return.
     for record in running:
         for replica in situation.allocations[record.id]:
-            if situation.places.is_lost(record, replica) and not is_terminal(situation.statuses.get(replica.id)):
+            is_lost = situation.places.is_lost(record, replica) and not is_terminal(situation.statuses.get(replica.id))
+            if is_lost and project == update.project:
                 return Step(Action.FAIL, f"{display_name(record.id)} cannot be stopped, because its node is lost")
 
     needed = {dependency.service for record in running for dependency in record.spec.depends_on}
@@ -246,7 +247,7 @@ def _stopping_step(situation: SchedulingContext, update: UpdateRecord, project: 
 
     stops = tuple(record.id for record in due if not record.is_stopped and record.id not in update.suspended)
     action = Action.STOP_SERVICES if stops else Action.WAIT
-    return Step(action, f"{display_name(due[0].id)} has not stopped", stops=stops)
+    return Step(action, f"{display_name(due[0].id)} has not stopped", due[0].id, stops=stops)
 
 
 def _is_running(situation: SchedulingContext, record: ServiceRecord) -> bool:

@@ -197,6 +197,7 @@ def orphans(modules: Iterable[Module], entry_points: Iterable[str], texts: Itera
             (
                 "orca/examples/",
                 "tests/support/apps/docs/",
+                "tests/support/apps/notes/",
                 "tests/support/apps/office/",
                 "tests/bed.py",
                 "tests/bench.py",

@@ -19,7 +19,7 @@ def world():
     [
         ("fallocate: fallocate failed: Disk quota exceeded", "`updates.budget`"),
         ("sqlite3.OperationalError: database or disk is full", "`updates.budget`"),
-        ("Error: getaddrinfo EAI_AGAIN registry.npmjs.org", "`--allow outgoing`"),
+        ("Error: getaddrinfo EAI_AGAIN plugins.example", "`--allow outgoing`"),
         ("web keeps crashing: out of memory (exit code 137)", "memory"),
         ("column contains null values", ""),
     ],
