@@ -40,7 +40,11 @@ class FileWatch:
     def __init__(self, uses: Use) -> None:
         self._uses = uses
         file_flags = os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC
-        self._descriptor = open_fanotify(_CLOEXEC | _NONBLOCK | _UNLIMITED_QUEUE, file_flags)
+        try:
+            self._descriptor = open_fanotify(_CLOEXEC | _NONBLOCK | _UNLIMITED_QUEUE, file_flags)
+        except OSError as error:
+            advice = "that takes root on the host itself, and a kernel with fanotify"
+            raise OSError(error.errno, f"cannot watch files ({error.strerror}); {advice}") from error
 
     def add_directory(self, directory: Path) -> None:
         """Watch the files directly in `directory`, through whichever mount they are reached."""

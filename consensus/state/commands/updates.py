@@ -51,7 +51,7 @@ class ReportUpdate(SystemCommand, frozen=True, kw_only=True, tag="report_update"
     """
 
     since: ClassVar[int] = 6
-    fields_since: ClassVar[dict[str, int]] = {"resumes": 7, "control": 7}
+    fields_since: ClassVar[dict[str, int]] = {"resumes": 7, "control": 7, "excuse": 7}
 
     project: ProjectName
     update: str
@@ -64,6 +64,8 @@ class ReportUpdate(SystemCommand, frozen=True, kw_only=True, tag="report_update"
     rehearsal_s: float = 0.0
     failure: str = ""
     is_release_at_fault: bool = False
+    excuse: str = ""
+    """Why the release was not at fault after all, which the return of the earlier one has shown."""
 
 
 UpdateCommand: TypeAlias = BeginUpdate | ReportUpdate

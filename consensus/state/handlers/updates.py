@@ -201,7 +201,7 @@ class _Transition:
             case UpdatePhase.APPLYING:
                 self._open()
             case UpdatePhase.RETURNING:
-                self._enter(UpdatePhase.UNDONE if self._update.is_deployed else UpdatePhase.ABANDONED)
+                self._end_return(report.excuse)
             case _:
                 raise CommandRejected("conflict", "only the checkpoint ends this phase")
 
@@ -364,6 +364,12 @@ class _Transition:
             restore_revision(self._state, revision, self._change, is_stopped=not goals[revision.spec.id].is_running)
         return_variables(self._state, self._project)
         self._enter(UpdatePhase.RETURNING)
+
+    def _end_return(self, excuse: str) -> None:
+        if excuse:
+            self._add_failure(excuse)
+            self._update = replace(self._update, is_release_at_fault=False)
+        self._enter(UpdatePhase.UNDONE if self._update.is_deployed else UpdatePhase.ABANDONED)
 
     def _goals_before(self) -> dict[ServiceId, ServiceGoal]:
         """Return what brings the earlier release back. That removes the services which the new one has added."""

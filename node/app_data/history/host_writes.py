@@ -20,13 +20,14 @@ from orca import safe_paths
 from orca.safe_paths import Directory
 
 _SQLITE_SUFFIXES: Final = ("-wal", "-shm", "-journal")
+"""The host may have opened a database of the release. Its new journal would corrupt the earlier database."""
 
 
 class HostWrites:
     """The files that the host writes at `place`, where `live` is mounted. Every method blocks and raises OSError."""
 
     def __init__(self, place: Path, live: Path) -> None:
-        self.live = live
+        self._live = live
         self._place = place
         self._watch = FileWatch(Use.MODIFIED | Use.CLOSED_AFTER_WRITING)
         self._files: dict[int, int] = {}
@@ -35,7 +36,7 @@ class HostWrites:
 
     def watch(self) -> None:
         """Watch the present mounts of the bind. A service of systemd often has its own."""
-        live = self.live.stat()
+        live = self._live.stat()
         for process in Path("/proc").glob("[0-9]*"):
             point = process / "root" / self._place.relative_to("/")
             with suppress(OSError):  # the process has ended, or does not see the bind
@@ -56,7 +57,7 @@ class HostWrites:
         """Add what the host has written while `live` was being replaced."""
         files = self._files_by_path()
         for path, descriptor in files.items():
-            target = self.live / path
+            target = self._live / path
             if not os.path.lexists(target) or target.lstat().st_mtime_ns < os.fstat(descriptor).st_mtime_ns:
                 _copy(descriptor, target)
         kept = [*files, *self._copy_hidden_files(swapped_at_ns)]
@@ -104,11 +105,8 @@ class HostWrites:
             # Once its mount is detached, a file's path begins at the top of the bind.
             path = file.relative_to(self._place if file.is_relative_to(self._place) else "/")
 
-            # The host may share a database with the release, and a mixture of its old and new files is corrupt.
-            is_database = name.removesuffix(" (deleted)").endswith(_SQLITE_SUFFIXES)
-            is_database |= os.pread(descriptor, len(SQLITE_MAGIC), 0) == SQLITE_MAGIC
             is_released_lock = is_deleted and status.st_size == 0
-            if not (is_database or is_released_lock):
+            if not is_released_lock and not path.name.endswith(_SQLITE_SUFFIXES):
                 files[path] = descriptor
         return files
 
@@ -122,9 +120,9 @@ class HostWrites:
                 path = file.relative_to(hidden)
                 status = file.lstat()
                 is_new = stat.S_ISREG(status.st_mode) and status.st_ctime_ns >= since_ns
-                if is_new and not os.path.lexists(self.live / path):
+                if is_new and not os.path.lexists(self._live / path):
                     with file.open("rb") as source:
-                        _copy(source.fileno(), self.live / path)
+                        _copy(source.fileno(), self._live / path)
                     copied.append(path)
         finally:
             os.close(parent)
@@ -133,6 +131,9 @@ class HostWrites:
 
 def _copy(source: int, target: Path) -> None:
     """Copy a file with its owner, mode and time. The app may have planted links, so this follows none."""
+    if os.path.lexists(target) and os.pread(source, len(SQLITE_MAGIC), 0) == SQLITE_MAGIC:
+        return  # the host shares this database with the release, whose changes have to go
+
     status = os.fstat(source)
     for directory in reversed(target.parents):
         if not os.path.lexists(directory):

@@ -1,9 +1,8 @@
 """Do the owner's part of a project's restore: keep the live data in a snapshot, and replace it with an earlier one."""
 
-import time
-from collections.abc import Awaitable, Callable, Generator, Sequence
-from contextlib import contextmanager, suppress
-from dataclasses import dataclass, field
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -14,9 +13,8 @@ from consensus.state.backup_queries import running_restore
 from consensus.state.cluster import ClusterState
 from consensus.state.commands.restores import ReportRestore
 from consensus.state.failover_records import FailoverGroup, FailoverPhase
-from consensus.state.update_queries import is_shut
 from consensus.state.volume_groups import outermost
-from node.app_data.history.host_writes import HostWrites
+from node.app_data.history.bind_watcher import BindWatcher
 from node.app_data.history.stopping_replicas import wait_for_stopping_replicas
 from node.app_data.pool import btrfs
 from node.app_data.pool.context import PoolContext
@@ -29,13 +27,10 @@ from node.app_data.volumes.transfer.context import failure_text
 from node.app_data.volumes.transfer.local_volumes import on_disk
 from orca import safe_paths
 from orca.errors import ConflictError, NotAvailableError, OrcaError
-from orca.model.event import EventKind, Severity
 from orca.model.failover import SnapshotId
 from orca.model.restore import RestorePhase, SourceKind, VolumeSource
 
 RETRY_S: Final = 3.0
-UPLOAD_WAIT_S: Final = 10.0
-"""How long an undo waits for the host to finish a file."""
 _RENAMED: Final = ".renamed"
 
 
@@ -88,22 +83,10 @@ class SnapshotRestore:
     store: MemberStore
     mounts: VolumeMounts
     mounting: trio.Lock
+    binds: BindWatcher
     keep: Callable[[], Awaitable[SnapshotId]]
     make_room: Callable[[], Awaitable[None]]
     confirm: Callable[[], Awaitable[None]]
-    _host_writes: dict[str, HostWrites] = field(default_factory=dict)
-    """What the host writes into each bind, from the checkpoint of an update until its end."""
-
-    def is_shut(self, group: FailoverGroup) -> bool:
-        """Return whether an update may yet put the data of `group` back."""
-        return is_shut(self.shared.transfers.state, group.project)
-
-    async def hold_host_writes(self, _group: FailoverGroup) -> None:
-        """Forget what the host has written once this is cancelled, which the caller does when the update ends."""
-        try:
-            await trio.sleep_forever()
-        finally:
-            self._forget_host_writes()
 
     def work(self, group: FailoverGroup) -> PoolWork | None:
         """Return the work of the owner of `group`, unless the state knows of a later ownership."""
@@ -133,8 +116,7 @@ class SnapshotRestore:
         try:
             await wait_until_unused(self.shared, group.volumes)
             if work.phase is RestorePhase.KEEPING:
-                if self.is_shut(group):
-                    await self._watch_host_writes(group)
+                await self.binds.begin(group)
                 kept = await self._keep(group, work)
                 await self._confirm_in_time(group)
                 return _Outcome(kept=kept)
@@ -224,53 +206,8 @@ class SnapshotRestore:
         if origin is store and newest is not None:
             restored = Restored(snapshot, newest)
             await store.update(lambda record: replace(record, restored=restored))
-        if work.undoes_update:
-            await self._copy_host_writes()
-        swapped_at_ns = time.time_ns() - 10**9  # the times of files come from a coarser clock
-        async with self.mounting:
+        async with self.binds.keeping_host_writes(), self.mounting:
             await self.mounts.switch_to_replacement()
-        if work.undoes_update:
-            await self._catch_up_with_host(swapped_at_ns)
-
-    async def _watch_host_writes(self, group: FailoverGroup) -> None:
-        self._forget_host_writes()
-        for volume in outermost(group.volumes):
-            if volume.path:
-                place = await self.mounts.place_of(volume)
-                writes = await on_disk(HostWrites, place.directory.path, self.store.live / entry_name(volume))
-                self._host_writes[volume.id] = writes
-                await on_disk(writes.watch)
-
-    def _forget_host_writes(self) -> None:
-        while self._host_writes:
-            self._host_writes.popitem()[1].close()
-
-    async def _copy_host_writes(self) -> None:
-        give_up_at = trio.current_time() + UPLOAD_WAIT_S
-        for volume, writes in self._host_writes.items():
-            with self._reporting_loss(volume):
-                while await on_disk(writes.is_writing) and trio.current_time() < give_up_at:  # noqa: ASYNC110
-                    await trio.sleep(0.1)
-                await on_disk(writes.copy_to, self.store.replacement / writes.live.name)
-
-    async def _catch_up_with_host(self, swapped_at_ns: int) -> None:
-        for volume, writes in self._host_writes.items():
-            with self._reporting_loss(volume):
-                if await on_disk(writes.is_writing):
-                    self._warn(volume, f"the host was writing a file in {volume} during an undo; write that file again")
-                await on_disk(writes.catch_up, swapped_at_ns)
-                await self.store.sync()
-
-    @contextmanager
-    def _reporting_loss(self, volume: str) -> Generator[None, None, None]:
-        """Let an undo go on after an error, such as a full pool. The snapshot of the failed update has the files."""
-        try:
-            yield
-        except ConflictError as error:
-            self._warn(volume, f"an undo has set aside files that the host wrote into {volume}: {error.message}")
-
-    def _warn(self, volume: str, message: str) -> None:
-        self.shared.transfers.record(EventKind.VOLUME_SET_ASIDE, message, Severity.WARNING, subject=volume)
 
 
 def _arrange(directory: Path, sources: Sequence[VolumeSource], spared: Sequence[str]) -> None:

@@ -7,6 +7,7 @@ import trio
 from msgspec.structs import replace
 
 from consensus.state.failover_records import FailoverGroup, FailoverPhase
+from node.app_data.history.bind_watcher import BindWatcher
 from node.app_data.history.snapshot_restore import SnapshotRestore
 from node.app_data.pool.context import PoolContext
 from node.app_data.pool.member_record import is_current_epoch
@@ -59,11 +60,13 @@ class Ownership:
         self._stepped_down_in = 0
         """The version of the group under which the successor has got everything."""
         self._mounting = trio.Lock()
+        self._binds = BindWatcher(shared.transfers, store, mounts)
         self._restore = SnapshotRestore(
             shared=shared,
             store=store,
             mounts=mounts,
             mounting=self._mounting,
+            binds=self._binds,
             keep=keep,
             make_room=make_room,
             confirm=lambda: confirm(None),
@@ -84,7 +87,7 @@ class Ownership:
             nursery.start_soon(self._whenever, lambda group: group.change, self._perform_change)
             nursery.start_soon(self._whenever, _stepping_down, self._step_down)
             nursery.start_soon(self._whenever, self._restore.work, self._restore.perform)
-            nursery.start_soon(self._whenever, self._restore.is_shut, self._restore.hold_host_writes)
+            nursery.start_soon(self._whenever, self._binds.is_needed, self._binds.hold)
 
     def _has_all_volumes(self) -> bool:
         return self.mounted is not None and self.mounted.volumes >= self._store.record.group.volume_ids

@@ -23,7 +23,7 @@ from node.services.updates import comparison, policy
 from node.services.updates.beginning import state_after
 from node.services.updates.checks import Checks
 from node.services.updates.limits import Activity, limit_advice
-from node.services.updates.lost_rows import lost_rows, with_routine_tables
+from node.services.updates.lost_rows import late_excuse, lost_rows, with_routine_tables
 from node.services.updates.policy import Action, Step
 from node.services.updates.postgres_images import failed_server_advice
 from node.services.updates.rehearsal import Rehearsal
@@ -234,13 +234,14 @@ class UpdateDriver:
         await self._report(update, baseline=replace(update.baseline, databases=databases))
 
     async def _check_production(self, update: UpdateRecord) -> None:
-        await self._wait_for_baseline(update, update.project, _running_specs(self.replica.state, update.project))
+        specs = _running_specs(self.replica.state, update.project)
+        findings = await self._wait_for_baseline(update, update.project, specs)
 
         # Otherwise a takeover could leave the new release with the data from before its migration.
         group = self.replica.state.failover.get(update.project)
         if update.phase is UpdatePhase.APPLYING and group is not None and group.hold is not None:
             await self.confirm(group.hold)
-        await self._report(update)
+        await self._report(update, excuse=late_excuse(update, findings))
 
     async def _wait_for_baseline(
         self, update: UpdateRecord, project: ProjectName, specs: Sequence[ServiceSpec]

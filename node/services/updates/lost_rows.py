@@ -2,6 +2,9 @@
 
 A table may lose all its rows only if the present release empties it too, the user has exempted it, or another table
 has gained them. That table may be in another database, as when a release migrates to a new file.
+
+A release may also leave a database as it is, and put a second one like it beside it. That is either a backup or its
+successor, so each of the two must have the rows.
 """
 
 from collections.abc import Collection, Iterator, Mapping
@@ -9,7 +12,16 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from orca.model.updates.findings import SQLITE_PREFIX, TABLES_MAX, DatabaseFinding, Findings, is_exempt
+from consensus.state.update_records import UpdateRecord
+from orca.model.updates.findings import (
+    SQLITE_PREFIX,
+    TABLES_MAX,
+    DatabaseFinding,
+    Findings,
+    is_exempt_file,
+    is_exempt_table,
+)
+from orca.model.updates.progress import UpdatePhase
 
 _NAMED_MAX: Final = 5
 
@@ -35,6 +47,36 @@ def with_routine_tables(production: Findings, control: Mapping[str, DatabaseFind
 
 def lost_rows(before: Findings, after: Findings, exempt: Collection[str] = ()) -> Iterator[str]:
     """Describe the databases in which tables have lost all their rows."""
+    copies = _copies(before, after)
+    originals = {name: database for name, database in after.databases.items() if name not in copies}
+    yield from _lost_rows(before, Findings(databases=originals), exempt)
+
+    for name, original in copies.items():
+        as_original = Findings(databases={name: before.databases[original]})
+        yield from _lost_rows(as_original, Findings(databases={name: after.databases[name]}), exempt)
+
+
+def _copies(before: Findings, after: Findings) -> dict[str, str]:
+    """Return the new databases that have most tables of one that still has its rows, each with the name of that one."""
+    copies = {}
+    for name, database in after.databases.items():
+        if name in before.databases:
+            continue
+        tables = {*database.filled_tables, *database.empty_tables}
+        alike = [other for other, earlier in before.databases.items() if _has_most(tables, earlier.filled_tables)]
+        # With several, the app keeps a database for each user or each day, and a new one starts empty.
+        if len(alike) == 1 and alike[0] in after.databases:
+            (original,) = alike
+            if _has_most(after.databases[original].filled_tables, before.databases[original].filled_tables):
+                copies[name] = original
+    return copies
+
+
+def _has_most(tables: Collection[str], wanted: Collection[str]) -> bool:
+    return 2 * len(set(wanted).intersection(tables)) > len(wanted)
+
+
+def _lost_rows(before: Findings, after: Findings, exempt: Collection[str]) -> Iterator[str]:
     gains = list(_gains(before, after))
 
     # A table that was renamed or moved has exactly its rows. These are paired first, so that they excuse no other.
@@ -49,13 +91,27 @@ def lost_rows(before: Findings, after: Findings, exempt: Collection[str] = ()) -
     lost: dict[str, list[str]] = {}
     for loss in unpaired:
         is_routine = loss.table in before.databases[loss.database].routine_tables
-        if is_routine or is_exempt(loss.table, exempt) or is_exempt(loss.database.removeprefix(SQLITE_PREFIX), exempt):
+        file = loss.database.removeprefix(SQLITE_PREFIX)
+        if is_routine or is_exempt_table(loss.table, exempt) or is_exempt_file(file, exempt):
             continue
         if not (loss.is_whole and _take_rows(gains, loss.rows)):
             lost.setdefault(loss.database, []).append(loss.table)
 
     for name, tables in lost.items():
         yield f"{name} has lost all rows of {', '.join(sorted(tables)[:_NAMED_MAX])}"
+
+
+def late_excuse(update: UpdateRecord, findings: Findings) -> str:
+    """Return an excuse for an undone release if the earlier one, which has these `findings`, loses the same rows.
+
+    The control cannot show that for a table that had no rows when it was copied.
+    """
+    if update.phase is not UpdatePhase.RETURNING or update.control is None:
+        return ""
+    losses = "; ".join(lost_rows(update.baseline, findings, update.exempt))
+    if not losses or not update.failure.startswith(f"{losses}."):
+        return ""
+    return "the earlier release has emptied the same tables, so the new one is not refused; try it again"
 
 
 def _take_rows(gains: list[_Change], rows: int) -> bool:

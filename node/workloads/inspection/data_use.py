@@ -12,11 +12,12 @@ if there is evidence that they are the app's data:
 A release that migrates its data to a new file has to open or move the old one, so it passes.
 """
 
+from collections import Counter
 from collections.abc import Collection, Iterator
 from pathlib import PurePosixPath
 from typing import NamedTuple, TypeAlias
 
-from orca.model.updates.findings import is_exempt
+from orca.model.updates.findings import is_exempt_file
 
 Paths: TypeAlias = frozenset[PurePosixPath]
 
@@ -41,37 +42,30 @@ def unused_data(
 
     A database server opens its files as they are queried, so `server_volumes` are judged only as a whole.
     """
-    ignored = (control.read | databases) & release.untouched
-    for path in sorted(ignored):
-        if is_exempt(str(path), exempt):
-            continue
-        volume = PurePosixPath(path.parts[0])
-        is_of_server = volume.name in server_volumes
+    known_names = Counter(path.name for path in control.written | control.touched | control.untouched)
+    new_files = {path.name: path for path in sorted(release.written)}
+    used_volumes = {path.parts[0] for path in release.touched}
+    abandoned_entries = _entries(control.written) - _entries(release.touched | release.written)
 
-        if not is_of_server and (twin := _twin(path, control, release)):
+    for path in sorted((control.read | databases) & release.untouched):
+        if is_exempt_file(str(path), exempt):
+            continue
+        volume = path.parts[0]
+        is_of_server = volume in server_volumes
+
+        # Some apps give one name to a file in each of many directories.
+        twin = new_files.get(path.name) if known_names[path.name] == 1 else None
+        if twin is not None and not is_of_server:
             place = "outside its volumes, at" if twin.is_absolute() else "at"
             yield f"the release does not open {path}, and starts a new file {place} {twin}"
         elif path not in control.read:
             continue
-        elif not _has_any(volume, release.touched):
+        elif volume not in used_volumes:
             yield f"the release opens no file of volume {volume}, in which the present one reads {path}"
-        elif not is_of_server and (path in databases or _is_in_abandoned_entry(path, control, release)):
+        elif not is_of_server and (path in databases or path.parts[:2] in abandoned_entries):
             yield f"the release does not open {path}, which the present one uses"
 
 
-def _twin(path: PurePosixPath, control: FileUse, release: FileUse) -> PurePosixPath | None:
-    """Return the file that the release has written in the place of `path`, if any."""
-    # Some apps give one name to a file in each of many directories.
-    known = control.written | control.touched | control.untouched
-    if any(other.name == path.name and other != path for other in known):
-        return None
-    return min((written for written in release.written if written.name == path.name), default=None)
-
-
-def _is_in_abandoned_entry(path: PurePosixPath, control: FileUse, release: FileUse) -> bool:
-    entry = PurePosixPath(*path.parts[:2])
-    return _has_any(entry, control.written) and not _has_any(entry, release.touched | release.written)
-
-
-def _has_any(top: PurePosixPath, paths: Paths) -> bool:
-    return any(path.is_relative_to(top) for path in paths)
+def _entries(paths: Paths) -> set[tuple[str, ...]]:
+    """Return the files and directories at the top of the volumes that have `paths`."""
+    return {path.parts[:2] for path in paths}

@@ -53,7 +53,12 @@ class Findings(_Finding, frozen=True, kw_only=True):
     databases: dict[str, DatabaseFinding] = {}
 
 
-def is_exempt(name: str, patterns: Iterable[str]) -> bool:
-    """Return whether a pattern matches the table or path `name`, with or without its schema or directories."""
-    forms = (form for pattern in patterns for form in (pattern, f"*[./]{pattern}", f"{pattern}/*"))
-    return any(fnmatchcase(name, form) for form in forms)
+def is_exempt_table(table: str, patterns: Iterable[str]) -> bool:
+    """Return whether a pattern matches `table`, with or without its database and schema."""
+    return any(fnmatchcase(f".{table}", f"*.{pattern}") for pattern in patterns)
+
+
+def is_exempt_file(path: str, patterns: Iterable[str]) -> bool:
+    """Return whether a pattern matches the name of a file, or its `path` from the volume up to any directory."""
+    name = path.rpartition("/")[2]
+    return any(fnmatchcase(name, pattern) or fnmatchcase(f"{path}/", f"{pattern}/*") for pattern in patterns)

@@ -7,6 +7,7 @@ import trio
 from msgspec.structs import replace
 
 from node.app_data.history import keeper, snapshot_restore
+from node.app_data.history.bind_watcher import BindWatcher
 from node.app_data.pool.member_record import Restored
 from node.app_data.pool_members.member import CHANGE_TIMEOUT_S, Member
 from node.app_data.replication.patience import RecentDelays
@@ -111,6 +112,7 @@ class PoolMember(Member):
             store=self.store,
             mounts=None,
             mounting=trio.Lock(),
+            binds=BindWatcher(daemon, self.store, None),
             keep=self._keep,
             make_room=self._make_room,
             confirm=self._confirm_work,

@@ -3,8 +3,10 @@
 import pytest
 from msgspec.structs import replace
 
-from node.services.updates.lost_rows import lost_rows, with_routine_tables
+from node.services.updates.lost_rows import late_excuse, lost_rows, with_routine_tables
 from orca.model.updates.findings import DatabaseFinding, Findings
+from orca.model.updates.progress import UpdatePhase
+from tests.support.node.update_world import UpdateWorld, version
 
 FILE = "SQLite data/app.db"
 BEFORE = {"posts": 20, "users": 3, "migrations": 7, "sessions": 5}
@@ -51,6 +53,16 @@ def test_rows_may_move_to_another_file(posts, lost):
     assert lost_tables(findings(), after) == lost
 
 
+@pytest.mark.parametrize(
+    ("original", "copy", "lost"),
+    [({}, {}, []), ({}, {"posts": 0}, ["posts"]), ({"posts": None}, {}, ["posts"]), (dict.fromkeys(BEFORE), {}, [])],
+    ids=["whole_copy", "empty_successor", "backup_excuses_nothing", "moved"],
+)
+def test_second_file_with_the_same_tables_must_have_the_rows_too(original, copy, lost):
+    after = Findings(databases={FILE: database(BEFORE | original), "SQLite data/other.db": database(BEFORE | copy)})
+    assert lost_tables(findings(), after) == lost
+
+
 def test_control_decides_which_tables_are_emptied_as_a_routine():
     control = with_routine_tables(findings(), findings(sessions=0).databases)
     at_the_gate = Findings(databases={FILE: replace(database(BEFORE), routine_tables=control[FILE].routine_tables)})
@@ -62,10 +74,26 @@ def test_table_that_was_empty_when_it_was_copied_is_no_routine():
 
 
 @pytest.mark.parametrize(
-    ("pattern", "is_lost"), [("posts", False), ("shop.po*", False), ("app.db", False), ("osts", True), ("shop", True)]
+    ("pattern", "is_lost"),
+    [("posts", False), ("shop.po*", False), ("app.db", False), ("osts", True), ("shop", True), ("db", True)],
 )
 def test_user_may_exempt_a_table_or_a_file(pattern, is_lost):
     assert any(lost_rows(findings(**{"shop.posts": 9}), findings(), [pattern])) == is_lost
+
+
+@pytest.mark.parametrize(("emptied", "is_at_fault"), [("sessions", False), ("posts", True), ("unused", True)])
+def test_undone_release_is_excused_if_the_earlier_one_empties_the_same_table(emptied, is_at_fault):
+    world = UpdateWorld.running(version(1))
+    world.begin_update(version(2))
+    world.go_to(UpdatePhase.SHUTTING)
+    world.report_phase(baseline=findings())
+    world.go_to(UpdatePhase.APPLYING)
+    (loss,) = lost_rows(findings(), findings(sessions=0))
+    world.report_phase(failure=f"{loss}. Some advice", is_release_at_fault=True)
+
+    world.go_to(UpdatePhase.RETURNING)
+    world.report_phase(excuse=late_excuse(world.update, findings(**{emptied: 0})))
+    assert (world.update.phase, world.update.is_release_at_fault) == (UpdatePhase.UNDONE, is_at_fault)
 
 
 def test_findings_of_an_earlier_release_have_no_counts():
