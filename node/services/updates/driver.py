@@ -248,6 +248,7 @@ class UpdateDriver:
     ) -> Findings:
         """Return the findings in `project` once they are as good as the baseline. Raises _ChecksFailed."""
         baseline = update.baseline
+        ready_at = trio.current_time()
         is_new_release = update.phase in {UpdatePhase.REHEARSING, UpdatePhase.APPLYING}
         if is_new_release or (update.phase, update.control) == (UpdatePhase.CONTROL, ControlStage.SECOND_RUN):
             await trio.sleep(STAYS_UP_S)
@@ -268,8 +269,9 @@ class UpdateDriver:
 
             if comparison.is_starting(baseline, findings):
                 await self._require_progress(update, "; ".join(problems))
+                ready_at = trio.current_time()
             else:
-                give_up_at = min(give_up_at, trio.current_time() + policy.patience_s(update))
+                give_up_at = min(give_up_at, ready_at + policy.patience_s(update))
             if trio.current_time() > give_up_at:
                 if losses:
                     raise _DataAtRisk(f"{'; '.join((*problems, *losses))}. {_EXEMPT_ADVICE}")
