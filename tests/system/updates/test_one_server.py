@@ -246,7 +246,8 @@ def test_undo_keeps_what_the_host_wrote_into_a_bind_but_not_what_the_release_did
     [
         ("fallocate -l 300M /data/large; rm /data/large", "--budget 32Mi", "updates.budget", ""),
         (
-            "python3 -c 'import socket; socket.create_connection((str({address}), 8025))'",
+            "test -e /data/fetched || python3 -c 'import socket; socket.create_connection((str({address}), 8025))'; "
+            "touch /data/fetched",
             "",
             "--allow outgoing",
             "--allow outgoing",
