@@ -82,6 +82,7 @@ ADDED_FIELDS: Final[dict[Release, dict[type[msgspec.Struct], str]]] = {
     (0, 6): {
         FailoverSpec: "disposable",
         UpdateSetting: "exempt budget_bytes allows_outgoing",
+        ImageOrigin: "version",
     },
 }
 ADDED_VALUES: Final[dict[Release, dict[type[enum.Enum], str]]] = {
