@@ -41,7 +41,7 @@ _CRON_SINCE_2: Final = re.compile(r"@midnight|@annually|\b(?!(?:sun|0+)-)\w+-(?:
 """Cron forms that a leader of schema 1 would store but never run: two shorthands, and ranges that end on Sunday."""
 
 
-def schema_of_spec(spec: ServiceSpec) -> int:  # noqa: PLR0911 - one for each gate
+def schema_of_spec(spec: ServiceSpec) -> int:  # noqa: C901, PLR0911 - one for each gate
     """Return the oldest schema that has every field that `spec` uses."""
     if spec.failover is not None and spec.failover.disposable:
         return SchemaGate.DISPOSABLE_PATHS

@@ -31,7 +31,7 @@ from orca.errors import OrcaError
 from orca.model.failover import WriteHold
 from orca.model.ids import ProjectName, ServiceId, service_id
 from orca.model.spec import ServiceSpec
-from orca.model.updates.findings import Findings, PageFinding
+from orca.model.updates.findings import Findings
 from orca.model.updates.progress import UpdatePhase
 
 _log = structlog.get_logger("orca.updates")
@@ -123,8 +123,7 @@ class UpdateDriver:
             case Action.SURVEY_PRODUCTION:
                 await self._survey_production(update)
             case Action.CHECK_FIRST_RUN:
-                await self._check_control(update)
-                await self._report(update, control=ControlStage.STOPPING)
+                await self._check_first_run(update)
             case Action.WATCH_FILES:
                 await self.checks.watch_files(update)
                 await self._report(update, control=ControlStage.SECOND_RUN)
@@ -184,21 +183,26 @@ class UpdateDriver:
         databases = await self.checks.read_databases(update.project, specs)
         await self._report(update, baseline=Findings(databases=databases), control=ControlStage.FIRST_RUN)
 
-    async def _check_control(self, update: UpdateRecord) -> dict[str, PageFinding]:
-        """Return the pages once the copy works like production. Otherwise a release that breaks them would pass."""
+    async def _check_control(self, update: UpdateRecord) -> Findings:
+        """Return the findings once the copy works like production. Otherwise a release that breaks it would pass."""
         specs = _running_specs(self.replica.state, update.project)
         production = await self.checks.inspect(update, update.project, specs)
         findings = await self._wait_for_baseline(replace(update, baseline=production), update.preview, specs)
-        return production.pages | findings.pages
+        return replace(findings, pages=production.pages | findings.pages)
+
+    async def _check_first_run(self, update: UpdateRecord) -> None:
+        findings = await self._check_control(update)
+        databases = with_routine_tables(update.baseline, findings.databases, has_restarted=False)
+        await self._report(update, baseline=Findings(databases=databases), control=ControlStage.STOPPING)
 
     async def _record_baseline(self, update: UpdateRecord) -> None:
-        pages = await self._check_control(update)
+        findings = await self._check_control(update)
         await self.checks.unused_data(update)
 
         specs = _running_specs(self.replica.state, update.project)
         databases = await self.checks.read_databases(update.preview, specs, verifies=True)
-        baseline = Findings(pages=pages, databases=with_routine_tables(update.baseline, databases))
-        await self._report(update, baseline=baseline)
+        databases = with_routine_tables(update.baseline, databases, has_restarted=True)
+        await self._report(update, baseline=replace(findings, databases=databases))
 
     async def _check_preview(self, update: UpdateRecord) -> None:
         specs = _running_specs(self._state_with_release(update), update.project)

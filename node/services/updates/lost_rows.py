@@ -35,13 +35,25 @@ class _Change(NamedTuple):
     is_whole: bool
 
 
-def with_routine_tables(production: Findings, control: Mapping[str, DatabaseFinding]) -> dict[str, DatabaseFinding]:
-    """Return the databases of the `control`, with the tables that it has emptied since it was copied."""
+def with_routine_tables(
+    before: Findings, control: Mapping[str, DatabaseFinding], *, has_restarted: bool
+) -> dict[str, DatabaseFinding]:
+    """Return the databases of the `control`, with the tables that it has emptied since `before`.
+
+    A first start may purge a few old rows of any table. One that still shrinks once the control `has_restarted` is a
+    queue, which the release will finish.
+    """
     databases = dict(control)
     for name, database in control.items():
-        if database.is_readable and name in production.databases:
-            emptied = set(production.databases[name].filled_tables).difference(database.filled_tables)
-            databases[name] = replace(database, routine_tables=tuple(sorted(emptied)))
+        earlier = before.databases.get(name)
+        if earlier is None or not database.is_readable:
+            continue
+        routine = set(earlier.routine_tables)
+        for table in earlier.filled_tables:
+            rows = _rows(database, table)
+            if not rows or (has_restarted and rows < _rows(earlier, table)):
+                routine.add(table)
+        databases[name] = replace(database, routine_tables=tuple(sorted(routine)))
     return databases
 
 

@@ -27,8 +27,8 @@ def update_view(update: UpdateRecord) -> UpdateView:
     if update.phase is UpdatePhase.UNDONE and update.has_data:
         text = text.removesuffix(".")
         text += (
-            ".\nWhat was written to the volumes since the new release started is set aside in a snapshot, unless a full "
-            f"pool has needed the space. `orca restore {update.project} --list` names it"
+            ".\nWhat was written to the volumes since the new release started is set aside in a snapshot, unless a "
+            f"full pool has needed the space. `orca restore {update.project} --list` names it"
         )
 
     return UpdateView(

@@ -171,6 +171,10 @@ def test_project_page_skips_one_image_and_applies_the_next(cluster, site):
 
 
 ROWS = 20
+FETCHES_ONCE = (
+    "test -e /data/fetched || python3 -c 'import socket; socket.create_connection((str({address}), 8025))'; "
+    "touch /data/fetched"
+)
 SCANNER = """cd /srv; i=0
 until [ -e /tmp/scanned ]; do i=$((i + 1)); mkdir -p inbox/scans
   echo $i >inbox/scans/.part && mv inbox/scans/.part inbox/scans/$i && echo $i >>inbox/log && echo $i; sleep 0.5
@@ -245,13 +249,7 @@ def test_undo_keeps_what_the_host_wrote_into_a_bind_but_not_what_the_release_did
     ("migration", "limited", "advice", "lifted"),
     [
         ("fallocate -l 300M /data/large; rm /data/large", "--budget 32Mi", "updates.budget", ""),
-        (
-            "test -e /data/fetched || python3 -c 'import socket; socket.create_connection((str({address}), 8025))'; "
-            "touch /data/fetched",
-            "",
-            "--allow outgoing",
-            "--allow outgoing",
-        ),
+        (FETCHES_ONCE, "", "--allow outgoing", "--allow outgoing"),
     ],
     ids=["space", "outgoing"],
 )

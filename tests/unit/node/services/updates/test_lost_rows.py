@@ -64,13 +64,20 @@ def test_second_file_with_the_same_tables_must_have_the_rows_too(original, copy,
 
 
 def test_control_decides_which_tables_are_emptied_as_a_routine():
-    control = with_routine_tables(findings(), findings(sessions=0).databases)
+    control = with_routine_tables(findings(), findings(sessions=0).databases, has_restarted=False)
+    control = with_routine_tables(Findings(databases=control), findings().databases, has_restarted=True)
     at_the_gate = Findings(databases={FILE: replace(database(BEFORE), routine_tables=control[FILE].routine_tables)})
     assert lost_tables(at_the_gate, findings(sessions=0, posts=0)) == ["posts"]
 
 
-def test_table_that_was_empty_when_it_was_copied_is_no_routine():
-    assert with_routine_tables(findings(posts=0), findings(posts=0).databases)[FILE].routine_tables == ()
+@pytest.mark.parametrize(
+    ("before", "after", "has_restarted", "is_routine"),
+    [(0, 0, True, False), (20, 15, False, False), (20, 15, True, True)],
+    ids=["empty_when_copied", "purged_once", "being_drained"],
+)
+def test_table_that_keeps_shrinking_is_a_routine(before, after, has_restarted, is_routine):
+    control = with_routine_tables(findings(jobs=before), findings(jobs=after).databases, has_restarted=has_restarted)
+    assert ("jobs" in control[FILE].routine_tables) == is_routine
 
 
 @pytest.mark.parametrize(
