@@ -50,8 +50,14 @@ class HostWrites:
 
     def copy_to(self, replacement: Path) -> None:
         """Copy the files to the directory that is about to take the place of `live`."""
+        errors = []
         for path, descriptor in self._files_by_path().items():
-            _copy(descriptor, replacement / path)
+            try:
+                _copy(descriptor, replacement / path)
+            except OSError as error:  # the other files can still be kept
+                errors.append(error)
+        if errors:
+            raise errors[0]
 
     def catch_up(self, swapped_at_ns: int) -> None:
         """Add what the host has written while `live` was being replaced."""
