@@ -41,7 +41,7 @@ _CRON_SINCE_2: Final = re.compile(r"@midnight|@annually|\b(?!(?:sun|0+)-)\w+-(?:
 """Cron forms that a leader of schema 1 would store but never run: two shorthands, and ranges that end on Sunday."""
 
 
-def schema_of_spec(spec: ServiceSpec) -> int:  # noqa: PLR0911 - one for each gate
+def schema_of_spec(spec: ServiceSpec) -> int:  # noqa: C901, PLR0911 - one for each gate
     """Return the oldest schema that has every field that `spec` uses."""
     if spec.failover is not None and spec.failover.disposable:
         return SchemaGate.DISPOSABLE_PATHS
@@ -49,8 +49,9 @@ def schema_of_spec(spec: ServiceSpec) -> int:  # noqa: PLR0911 - one for each ga
         return SchemaGate.LOOPBACK_RELAYS
     if pin_of(spec).version:
         return SchemaGate.IMAGE_VERSIONS
-    if spec.updates is not None:
-        return SchemaGate.UPDATES
+    if (setting := spec.updates) is not None:
+        has_options = bool(setting.exempt or setting.budget_bytes or setting.allows_outgoing)
+        return SchemaGate.UPDATE_CONTROLS if has_options else SchemaGate.UPDATES
     if without_strictness(spec) is not spec:
         return SchemaGate.WITNESSES
     if spec.holds_calls or spec.is_tunnel or spec.ingress.tunnel is not None:

@@ -14,6 +14,7 @@ from consensus.state.cluster import ClusterState
 from consensus.state.commands.restores import ReportRestore
 from consensus.state.failover_records import FailoverGroup, FailoverPhase
 from consensus.state.volume_groups import outermost
+from node.app_data.history.bind_watcher import BindWatcher
 from node.app_data.history.stopping_replicas import wait_for_stopping_replicas
 from node.app_data.pool import btrfs
 from node.app_data.pool.context import PoolContext
@@ -82,6 +83,7 @@ class SnapshotRestore:
     store: MemberStore
     mounts: VolumeMounts
     mounting: trio.Lock
+    binds: BindWatcher
     keep: Callable[[], Awaitable[SnapshotId]]
     make_room: Callable[[], Awaitable[None]]
     confirm: Callable[[], Awaitable[None]]
@@ -114,6 +116,7 @@ class SnapshotRestore:
         try:
             await wait_until_unused(self.shared, group.volumes)
             if work.phase is RestorePhase.KEEPING:
+                await self.binds.begin(group)
                 kept = await self._keep(group, work)
                 await self._confirm_in_time(group)
                 return _Outcome(kept=kept)
@@ -203,7 +206,7 @@ class SnapshotRestore:
         if origin is store and newest is not None:
             restored = Restored(snapshot, newest)
             await store.update(lambda record: replace(record, restored=restored))
-        async with self.mounting:
+        async with self.binds.keeping_host_writes(), self.mounting:
             await self.mounts.switch_to_replacement()
 
 
