@@ -3,6 +3,7 @@
 import contextlib
 import dataclasses
 import time
+import traceback
 from concurrent.futures import ThreadPoolExecutor
 
 from tests.support.apps.failover import make_owner
@@ -45,6 +46,11 @@ class Group:
         """The trials whose apps run under Orca. The others have failed already, and would only make each step wait."""
         return [trial for trial in self.trials if "deploy" in trial.result.passed]
 
+    def control_address(self):
+        """Return the control's port on its owner. A port that is not held stays with Docker, so no other host has it."""
+        (replica,) = self.cluster.ready_replicas(f"control/{self.control.app.service}")
+        return self.control.address(replica.host)
+
     def run_step(self, name, step, trials, *, is_concurrent=True):
         """Call `step` for every trial, even if it fails for some, and then raise those failures together."""
         failures = []
@@ -56,6 +62,7 @@ class Group:
             except Exception as error:  # noqa: BLE001 - raised below
                 error.add_note(f"in the step {name!r} of {trial.app.title}")
                 failures.append(error)
+                traceback.print_exception(error)  # pytest reports it only at the end of the stage
                 trial.result.failed.append(name)
             else:
                 trial.result.passed.append(name)

@@ -111,8 +111,7 @@ class OrcaProject(Project):
         deployed = self.orca("deploy")
         self.deploy_output = deployed.out + deployed.err
         self._first_run("orca", "exec", f"{self.name}/{self.app.service}", "--")
-        self.client.set_up(self.address())
-        wait_for_protection(self)
+        self.client.set_up(self.address(wait_for_protection(self)))
 
     def apply_setting(self):
         self._copy_files_with_setting()

@@ -135,7 +135,8 @@ def test_power_cut_loses_writes_only_of_listed_apps_and_of_the_control(cluster, 
     projects = [group.control, *(trial.project for trial in group.deployed)]
     with group.after_power_cut(cluster.hosts[0], projects):
         group.run_step("power cut", check, group.deployed)
-        assert group.control.count_lost_writes() > 0, "this power cut could not have shown a loss"
+        lost_by_control = group.control.client.missing(group.control_address())
+        assert lost_by_control, "this power cut could not have shown a loss"
         group.neighbour.check()
 
 
@@ -174,7 +175,7 @@ def test_status_reports_data_outside_the_volumes_only_for_listed_apps(cluster, g
     # Silence means nothing until the apps' host has searched its containers. The control's file shows that it has.
     control = group.control
     make_owner(control, cluster.hosts[0])
-    control.client.write_some(control.address())
+    control.client.write_some(group.control_address())
     control.orca("exec", f"control/{control.app.service}", "--", "sh", "-c", "echo order >/srv/order")
     wait_for(lambda: is_reported(control), "the control's file is reported")
     assert "outside its volumes, in /srv" in status_text(cluster)
