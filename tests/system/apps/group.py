@@ -47,7 +47,7 @@ class Group:
         return [trial for trial in self.trials if "deploy" in trial.result.passed]
 
     def control_address(self):
-        """Return the control's port on its owner. A port that is not held stays with Docker, so no other host has it."""
+        """Return the control's port on its owner. A port that is not held stays with Docker, on that host only."""
         (replica,) = self.cluster.ready_replicas(f"control/{self.control.app.service}")
         return self.control.address(replica.host)
 

@@ -27,9 +27,13 @@ class Image:
     layers: list[Path]
 
     def push(self, registry):
+        variables = self.settings.get("Env", [])
+        if not any(variable.startswith("PATH=") for variable in variables):
+            variables = [PATH, *variables]
+
         settings = {
             **self.settings,
-            "Env": [PATH, *self.settings.get("Env", ())],
+            "Env": variables,
             "Labels": {"org.opencontainers.image.version": self.version},
         }
         registry.push_layers(self.name, settings, [layer.read_bytes() for layer in self.layers])

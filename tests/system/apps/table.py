@@ -16,6 +16,7 @@ PUBLISHED_KEYS = (
     "title", "images", "loses", "setting", "version", "earlier_version", "storage", "client", "write", "note",
 )  # fmt: skip
 KINDS_OF_LOSS = {"memory": "It acknowledges writes from memory", "files": "It writes outside its volumes"}
+REQUIRED_STEPS = frozenset({"Compose", "deploy", "power cut", "switchover", "status", "restore", "preview"})
 NOT_MEASURED = "Not measured"
 LINE_WIDTH = 125
 
@@ -73,6 +74,8 @@ def _loss_cells(row):
     failed = row["result"]["failed"]
     if failed:
         verdict = f"**Failed: {', '.join(failed)}**"
+    elif not REQUIRED_STEPS.issubset(row["result"]["passed"]):
+        verdict = "Not all were run"
     elif row["setting"]:
         verdict = "[Needs a setting](#settings)"
     else:

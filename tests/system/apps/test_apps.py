@@ -4,8 +4,10 @@ The steps of a group build on each other. An app that fails one goes on to the n
 `ORCA_APPS="gitea minio"` runs only those apps.
 """
 
+import contextlib
 import os
 import shutil
+from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime
 
 import pytest
@@ -46,6 +48,15 @@ def cluster(apps):
 @pytest.fixture(scope="module")
 def group(apps, cluster):
     return Group(apps, cluster)
+
+
+@contextlib.contextmanager
+def meanwhile(function, *arguments):
+    """Call `function` beside the block, since both mostly wait."""
+    with ThreadPoolExecutor(1) as pool:
+        call = pool.submit(function, *arguments)
+        yield
+        call.result()
 
 
 def count_losses(trial, step):
@@ -89,9 +100,8 @@ def test_apps_deploy_with_the_failover_line_alone(cluster, group):
         trial.project.client.write_some(trial.project.address())
         assert trial.project.count_lost_writes() == 0
 
-    group.neighbour.deploy()
-    group.control.install()
-    group.run_step("deploy", deploy, group.trials)
+    with meanwhile(group.neighbour.deploy), meanwhile(group.control.install):
+        group.run_step("deploy", deploy, group.trials)
 
 
 def test_deploy_has_named_the_setting_that_an_app_needs(cluster, group):
@@ -157,7 +167,9 @@ def test_switchover_loses_only_files_outside_the_volumes(cluster, group):
         lost = count_losses(trial, "switchover")
         assert (lost > 0) == (trial.app.loses == "files"), f"{lost} writes are lost"
 
-    group.run_step("switchover", switch_over, group.deployed)
+    # The next step needs the control beside the apps.
+    with meanwhile(make_owner, group.control, target):
+        group.run_step("switchover", switch_over, group.deployed)
 
 
 def test_status_reports_data_outside_the_volumes_only_for_listed_apps(cluster, group):
@@ -174,12 +186,11 @@ def test_status_reports_data_outside_the_volumes_only_for_listed_apps(cluster, g
 
     # Silence means nothing until the apps' host has searched its containers. The control's file shows that it has.
     control = group.control
-    make_owner(control, cluster.hosts[0])
+    assert wait_for_protection(control) is cluster.hosts[0]
     control.client.write_some(group.control_address())
     control.orca("exec", f"control/{control.app.service}", "--", "sh", "-c", "echo order >/srv/order")
     wait_for(lambda: is_reported(control), "the control's file is reported")
     assert "outside its volumes, in /srv" in status_text(cluster)
-    control.orca("down", "control", "--yes")
 
     group.run_step("status", check, group.deployed)
 
