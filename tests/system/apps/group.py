@@ -16,6 +16,7 @@ from tests.system.apps.results import Result
 CONTROL_APP = "isso"
 CONTROL_PORT = 8099
 CLIENTS_AT_A_POWER_CUT = 3
+WRITING_S = 3
 ISOLATION_S = 1
 
 
@@ -91,6 +92,7 @@ class Group:
                 clients.enter_context(project.client.writing(project.address(owner), CLIENTS_AT_A_POWER_CUT))
             for project in projects:
                 project.client.wait_for_writes()
+            pause(WRITING_S)
 
             for other in self.cluster.others(owner):
                 other.network.block("-s", owner.address)

@@ -90,7 +90,12 @@ def _setting_cells(row):
 
 
 def _update_cells(row):
-    outcome = "Applied" if "update" in row["result"]["passed"] else "**Failed**"
+    if "update" in row["result"]["failed"]:
+        outcome = "**Failed**"
+    elif "update" in row["result"]["passed"]:
+        outcome = "Applied"
+    else:
+        outcome = NOT_MEASURED
     return [row["title"], row["earlier_version"], row["version"], outcome, _lost(row, "update")]
 
 

@@ -125,6 +125,8 @@ def test_every_package_that_is_imported_is_declared(all_modules) -> None:
             ("orca/examples/", "tests/support/apps/docs/", "tests/support/apps/office/", *clients)
         ):
             continue  # these run in containers, with their own packages
+        if module.path.startswith("tests/system/apps/catalog/") and module.stem == "probe":
+            continue  # it runs with the `requirements` in its app.toml
         if module.path == "tests/support/oidc/django_server.py":
             continue  # it runs with the pinned packages that its harness installs
         is_measuring = module.is_test or module.path.startswith(("simulations/subjects/", "simulations/bench/"))
