@@ -1,17 +1,15 @@
 """Find the services whose nodes report data outside their volumes. No I/O."""
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator
 
+from consensus.scheduler.job_results import Statuses
 from consensus.state.cluster import ClusterState
-from orca.model.allocation import AllocationStatus, DesiredStatus
-from orca.model.ids import AllocationId
+from orca.model.allocation import DesiredStatus
 from orca.model.protection import GapKind, ProtectionGap
 from orca.model.spec import ServiceSpec
 
 
-def stray_data_gaps(
-    state: ClusterState, statuses: Mapping[AllocationId, AllocationStatus], specs: Iterable[ServiceSpec]
-) -> Iterator[ProtectionGap]:
+def stray_data_gaps(state: ClusterState, statuses: Statuses, specs: Iterable[ServiceSpec]) -> Iterator[ProtectionGap]:
     """Yield a gap for each service whose replicas have data outside their volumes."""
     for spec in specs:
         directories: set[str] = set()

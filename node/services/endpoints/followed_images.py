@@ -89,7 +89,7 @@ class FollowedImageEndpoints:
         images = []
         for project in filter(is_shown, sorted(state.followed)):
             planned = self.follower.planned_update(project, now_ms)
-            obstacle = "" if planned is None else passing_obstacle(self.follower.situation(), project)
+            obstacle = "" if planned is None else passing_obstacle(self.follower.situation(), project, is_shown)
             images += image_views(state, project, planned, obstacle, now_ms)
 
         shown = filter(is_shown, sorted(state.updates))

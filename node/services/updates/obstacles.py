@@ -1,7 +1,7 @@
 """Explain why a project cannot be updated with a rehearsal: at all, or at the moment. No I/O."""
 
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Final
 
 from consensus.scheduler.context import SchedulingContext
@@ -111,9 +111,13 @@ def outside_databases(specs: Sequence[ServiceSpec], user: ServiceSpec, settings:
             yield f"{name} of {user.name} names a database that is not a service of the project"
 
 
-def passing_obstacle(situation: SchedulingContext, project: ProjectName) -> str:
+def passing_obstacle(
+    situation: SchedulingContext, project: ProjectName, is_shown: Callable[[ProjectName], bool] = lambda _: False
+) -> str:
     """Return why an update of `project` should not begin now; empty if it may."""
-    return "an update is running" if running_updates(situation.state) else disturbance(situation, project)
+    for update in running_updates(situation.state)[:1]:
+        return f"the update of {update.project} is running" if is_shown(update.project) else "an update is running"
+    return disturbance(situation, project)
 
 
 def disturbance(situation: SchedulingContext, project: ProjectName, lock: str = "") -> str:
