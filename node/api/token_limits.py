@@ -321,7 +321,7 @@ LIMITS: Final = (
         Reach.SHARED,
         "Uploads and request IDs",
         "A module or shipped file is open to whoever knows its SHA-256, so keep passwords in secrets. A request ID "
-        "belongs to its token, but nodes before 0.5.0 share it among all",
+        "belongs to its token",
         fields={DeployRequest: "request_id", WasmModule: "module", FileSpec: "content", MountSpec: "content"},
     ),
     Limit(

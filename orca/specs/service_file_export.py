@@ -43,6 +43,7 @@ from orca.model.spec import (
     WasmModule,
 )
 from orca.model.units import parse_duration_s
+from orca.model.updates.setting import UpdateSetting
 from orca.specs.container_options import given_options
 from orca.specs.reader_types import FileAccess
 from orca.specs.service_file import needs_stop_first
@@ -55,6 +56,7 @@ _KEYS: Final[Mapping[type, Mapping[str, str]]] = {
     WasmModule: {"has_orca_env": "orca_env"},
     Resources: {"cpu_milli": "cpu", "memory_bytes": "memory", "pids_max": "pids"},
     HistorySpec: {"bytes_max": "space"},
+    UpdateSetting: {"budget_bytes": "budget"},
     GpuRequest: {"memory_bytes": "memory"},
     MountSpec: {"size_bytes": "size", "is_data": "data", "content": "digest"},
     MountOptions: {
@@ -161,6 +163,13 @@ def _failover(setting: FailoverSpec) -> Table:
     if not setting.fails_over:
         return {"history": history}
     return {"failover": _replication(setting)} | ({} if history is True else {"history": history})
+
+
+def _updates(setting: UpdateSetting) -> Table:
+    table = _fields(setting, skip=("allows_outgoing",))
+    if setting.allows_outgoing:
+        table["allow"] = ["outgoing"]
+    return table
 
 
 def _replication(setting: FailoverSpec | PostgresSpec) -> Table:
@@ -297,6 +306,7 @@ def _secret(name: str) -> str:
 
 
 _WRITERS: Final[Mapping[type, Callable[[Any], Value]]] = {
+    UpdateSetting: _updates,
     BlockIo: _block_io,
     DisconnectSpec: _disconnect,
     IngressSpec: _ingress,

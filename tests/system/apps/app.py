@@ -31,6 +31,8 @@ class App:
     """The port in the container, if it is not `port`."""
     loses: str = ""
     """With its defaults, the app acknowledges writes that are only in "memory", or in "files" outside its volumes."""
+    loses_by_chance: bool = False
+    """It keeps a write in memory so briefly that a power cut may find none there."""
     setting: str = ""
     """The instruction that ends that loss. `orca deploy` prints it."""
     earlier_version: str = ""

@@ -139,7 +139,10 @@ def test_rehearsed_update_is_applied_and_loses_no_write(cluster, group):
 def test_power_cut_loses_writes_only_of_listed_apps_and_of_the_control(cluster, group):
     def check(trial):
         lost = count_losses(trial, "power cut")
-        assert (lost > 0) == bool(trial.app.loses), f"{lost} writes are lost"
+        if not trial.app.loses:
+            assert lost == 0, f"{lost} writes are lost"
+        elif not trial.app.loses_by_chance:
+            assert lost > 0, "it does not need its setting"
         trial.project.client.write_some(trial.project.address())
 
     projects = [group.control, *(trial.project for trial in group.deployed)]

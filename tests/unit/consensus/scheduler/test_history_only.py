@@ -131,7 +131,7 @@ def test_owner_that_is_alone_serves_after_a_reboot_without_an_election():
     ("before", "after", "warned"),
     [
         (HISTORY, None, ["snapshots are deleted"]),
-        (HISTORY, FailoverSpec(), []),
+        (HISTORY, FailoverSpec(), ["Orca keeps what an app has written to its volumes"]),
         (FailoverSpec(), HISTORY, ["lose their standbys"]),
         (FailoverSpec(), FailoverSpec(history=HistorySpec(keep_s=0)), ["snapshots are deleted"]),
         (FailoverSpec(), None, ["lose their standbys", "snapshots are deleted"]),

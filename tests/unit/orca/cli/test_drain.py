@@ -18,7 +18,7 @@ class Client:
         return SimpleNamespace(node=f"n-{name}")
 
     async def services(self):
-        return SimpleNamespace(services=[msgspec.convert(database("db", "n-a", "slots"), ServiceView)])
+        return SimpleNamespace(services=[msgspec.convert(database("db", "n-a", "slots"), ServiceView)], failover=())
 
 
 @pytest.mark.parametrize(("node", "expected"), [("a", ["shop/db"]), ("b", []), ("new", [])])

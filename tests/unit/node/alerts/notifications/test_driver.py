@@ -435,7 +435,10 @@ async def test_end_of_an_update_is_announced_once_and_later_forgotten_in_silence
         async with trio.open_nursery() as nursery:
             with notifying(world, nursery):
                 await world.look()
-    assert [message.body for message in world.sent] == ["shop: the update failed and was undone: *** is wrong"]
+    (message,) = world.sent
+    outcome, set_aside = message.body.splitlines()
+    assert outcome == "shop: the update failed and was undone: *** is wrong."
+    assert "`orca restore shop --list`" in set_aside
 
     async with trio.open_nursery() as nursery:
         with notifying(world, nursery):
