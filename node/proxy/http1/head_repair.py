@@ -8,7 +8,7 @@ from typing import Final
 from urllib.parse import quote
 
 from node.proxy.errors import BadHeadError
-from node.proxy.http1.header_parser import FRAMING_FIELDS, TOKEN, normalize_header_name
+from node.proxy.http1.header_parser import FRAMING_FIELDS, RESPONSE_LINES_MAX, TOKEN, normalize_header_name
 
 _CAPITALIZED_BY_BROWSERS: Final = frozenset({b"DELETE", b"GET", b"HEAD", b"OPTIONS", b"POST", b"PUT"})
 """A script's other methods are sent as written, such as `patch`."""
@@ -33,6 +33,8 @@ def repair_request_head(raw: bytes) -> bytes:
 def repair_response_head(raw: bytes) -> bytes:
     """Return the head that a `ResponseScanner` found, as a strict server would send it. Raises BadHeadError."""
     status_line, *rest = raw.splitlines()[:-1]
+    if len(rest) > RESPONSE_LINES_MAX:
+        raise BadHeadError("There are too many headers.")
     status_line = _SPACES.sub(b" ", status_line)
 
     # An app and its framework may both have set the length.

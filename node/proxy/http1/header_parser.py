@@ -19,6 +19,7 @@ Field: TypeAlias = tuple[bytes, bytes]
 _FORBIDDEN: Final = re.compile(rb"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f]|(?<!\r)\n|\r(?=[^\n])")
 """Control bytes, bare LF and bare CR (a CR at the very end may still be followed by LF)."""
 _FORBIDDEN_IN_RESPONSE: Final = re.compile(rb"\x00|\r(?=[^\n])")
+RESPONSE_LINES_MAX: Final = 1000
 RESPONSE_HEAD_END: Final = re.compile(rb"\n\r?\n")
 _REQUEST_LINE: Final = re.compile(rb"([A-Z][A-Z_-]{0,31}) ([\x21-\x7e]+) HTTP/([0-9])\.([0-9])")
 _STATUS_LINE: Final = re.compile(rb"HTTP/([0-9])\.([0-9]) ([0-9]{3})(?: ([\t\x20-\x7e\x80-\xff]*))?")
@@ -192,7 +193,7 @@ def parse_request_head(raw: bytes, lines_max: int = 100, target_bytes_max: int =
     )
 
 
-def parse_response_head(raw: bytes, method: bytes, lines_max: int = 2000) -> ResponseHead:
+def parse_response_head(raw: bytes, method: bytes, lines_max: int = RESPONSE_LINES_MAX) -> ResponseHead:
     """Parse the head in `raw` as the response to a `method` request.
 
     Raises BadHeadError if it is malformed or ambiguous.

@@ -16,6 +16,7 @@ from node.mesh.stream_purpose import Purpose
 from node.proxy.routing.route_table import Target
 from node.proxy.transport.datagram_relay import datagram_pair, relay_datagrams
 from node.proxy.transport.mesh_tunnels import RemoteReplicas
+from orca.errors import RuntimeUnavailableError
 from orca.model.allocation import Endpoint
 from orca.model.ids import AllocationId, NodeId
 from orca.model.spec import Protocol
@@ -177,3 +178,11 @@ async def test_last_bytes_before_a_reset_arrive(cluster: TrustedCluster, behavio
             instance.port = server.server_address[1]
             assert await trio.to_thread.run_sync(behaviour, connect) == expected
         server.shutdown()
+
+
+async def test_closed_port_on_another_node_is_reported_with_its_reason(cluster):
+    async with two_nodes(cluster) as (remote, instance):
+        instance.port = free_port()
+        with pytest.raises(RuntimeUnavailableError, match="Connection refused"):
+            async with remote.connect(THERE, REPLICA, 80):
+                pytest.fail("nothing listens there")

@@ -70,6 +70,7 @@ async def test_hop_by_hop_headers_are_stripped_and_forwarded_ones_are_replaced()
             assert b"\r\n" + name not in head.lower()
         assert b"\r\nHost: A.org:81\r\n" in head
         assert b"\r\nX-Forwarded-For: 127.0.0.1\r\n" in head
+        assert b"\r\nX-Real-IP: 127.0.0.1\r\n" in head
         assert b"\r\nX-Forwarded-Proto: http\r\n" in head
         assert b"\r\nX-Forwarded-Host: A.org:81\r\n" in head
         assert b"\r\nX-Request-Id: abc-1\r\n" in head
@@ -81,6 +82,7 @@ async def test_headers_from_a_trusted_load_balancer_are_accepted() -> None:
         upstream = await world.serve_by()
         await world.ask(CLOSING_GET[:-2] + b"X-Forwarded-For: 9.9.9.9\r\nX-Forwarded-Proto: https\r\n\r\n")
         assert b"\r\nX-Forwarded-For: 9.9.9.9, 127.0.0.1\r\n" in upstream.received
+        assert b"\r\nX-Real-IP: 9.9.9.9\r\n" in upstream.received
         assert b"\r\nX-Forwarded-Proto: https\r\n" in upstream.received
 
 
