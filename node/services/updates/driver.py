@@ -23,7 +23,7 @@ from node.services.updates import comparison, policy
 from node.services.updates.beginning import state_after
 from node.services.updates.checks import Checks
 from node.services.updates.limits import Activity, limit_advice
-from node.services.updates.lost_rows import late_excuse, lost_rows, with_routine_tables
+from node.services.updates.lost_rows import late_excuse, lost_rows, with_passing_rows, with_routine_tables
 from node.services.updates.policy import Action, Step
 from node.services.updates.postgres_images import failed_server_advice
 from node.services.updates.rehearsal import Rehearsal
@@ -227,14 +227,18 @@ class UpdateDriver:
 
         # A worker may still be emptying a queue, and the new release would be blamed for finishing that.
         earlier = update.baseline.databases
+        readings = []
         for _ in range(_SETTLE_ROUNDS_MAX):
             if all(name in earlier and database.rows == earlier[name].rows for name, database in present.items()):
                 break
             await trio.sleep(SETTLE_S)
+            readings.append(present)
             earlier = present
             present = await self.checks.read_databases(update.project, specs)
 
         databases = comparison.refreshed_databases(update.baseline, present)
+        if update.control is not None:
+            databases = with_passing_rows(databases, readings)
         await self._report(update, baseline=replace(update.baseline, databases=databases))
 
     async def _check_production(self, update: UpdateRecord) -> None:

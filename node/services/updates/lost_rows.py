@@ -7,7 +7,7 @@ A release may also leave a database as it is, and put a second one like it besid
 successor, so each of the two must have the rows.
 """
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
@@ -55,6 +55,22 @@ def with_routine_tables(
                 routine.add(table)
         databases[name] = replace(database, routine_tables=tuple(sorted(routine)))
     return databases
+
+
+def with_passing_rows(
+    databases: Mapping[str, DatabaseFinding], readings: Sequence[Mapping[str, DatabaseFinding]]
+) -> dict[str, DatabaseFinding]:
+    """Return the `databases` at the gate. A table that was empty in one of the last `readings` there is a routine.
+
+    Connections that were open before the gate shut still make requests. Some apps have a row for each that is in
+    progress, as Synapse does, which is gone after any restart.
+    """
+    marked = {}
+    for name, database in databases.items():
+        were_empty = {table for reading in readings if name in reading for table in reading[name].empty_tables}
+        routine = were_empty.intersection(database.filled_tables).union(database.routine_tables)
+        marked[name] = replace(database, routine_tables=tuple(sorted(routine)))
+    return marked
 
 
 def lost_rows(before: Findings, after: Findings, exempt: Collection[str] = ()) -> Iterator[str]:

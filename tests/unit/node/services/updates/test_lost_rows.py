@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from node.services.updates.lost_rows import late_excuse, lost_rows, with_routine_tables
+from node.services.updates.lost_rows import late_excuse, lost_rows, with_passing_rows, with_routine_tables
 from orca.model.updates.findings import DatabaseFinding, Findings
 from orca.model.updates.progress import UpdatePhase
 from tests.support.node.update_world import UpdateWorld, version
@@ -109,3 +109,10 @@ def test_findings_of_an_earlier_release_have_no_counts():
 
     assert lost_tables(uncounted(), uncounted(posts=None, articles=20)) == []
     assert lost_tables(uncounted(), uncounted(posts=None, articles=0)) == ["posts"]
+
+
+@pytest.mark.parametrize(("rows_seen", "lost"), [([1, 0, 1], []), ([1, 1, 1], ["requests"]), ([], ["requests"])])
+def test_row_of_a_request_in_progress_at_the_gate_may_go_but_one_that_has_stayed_may_not(rows_seen, lost):
+    readings = [findings(requests=rows).databases for rows in rows_seen]
+    at_the_gate = Findings(databases=with_passing_rows(findings(requests=1).databases, readings))
+    assert lost_tables(at_the_gate, findings(requests=0)) == lost
