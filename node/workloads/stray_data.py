@@ -34,7 +34,7 @@ DIRECTORIES_MAX: Final = 3
 _IDLE_FACTOR: Final = 100
 """After a search, the node pauses for this many times as long as that took."""
 _START_MS_MAX: Final = 120_000
-"""A daemon that restarts finds its replicas ready anew, which says nothing about their start."""
+"""After a restart of the daemon, `ready_since_ms` is the time of that restart, and not the end of the start."""
 _PATH_LENGTH_MAX: Final = 200
 
 _TRANSIENT_PLACES: Final = ("/run", "/var/run", "/var/lock", "/var/spool/cron")

@@ -161,7 +161,7 @@ class ImageLookup:
         return await self._pin(query, await engine.inventory.with_settings(found))
 
     async def pinned(self, query: ImageQuery, pin: ImagePin) -> ImagePin | None:
-        """Describe a pinned image anew, if this node has it."""
+        """Describe a pinned image again, if this node has it."""
         if self.engine is None or (found := await self.engine.inventory.find(query.image, pin)) is None:
             return None
         return await self._pin(query, found)

@@ -4,7 +4,7 @@
 class BaseProbe:
     """One client of an app. A record has a key, and its content is that key again.
 
-    Any method raises an exception if the app does not respond properly. The caller then connects anew.
+    Any method raises an exception if the app does not respond properly. The caller then connects again.
     """
 
     write_batch = None

@@ -33,8 +33,8 @@ def found(*paths, at_ms=LATER_MS, size_bytes=1, status=STATUS, disposable=()):
         (["/app/catalog/blog.db"], ("/app/catalog",)),
         (["/data.db"], ("/data.db",)),
         (["/srv/\udcff/a"], ("/srv/?",)),
-        (["/tmp/upload", "/run/app/state", "/var/log/app/a", "/root/.cache/a", "/app/__pycache__/a.pyc"], ()),
-        (["/app/server.log", "/app/server.pid", "/root/.bash_history", "/app/storage/framework/cache/a"], ()),
+        (["/tmp/upload", "/run/app/state", "/var/log/app/a", "/app/.cache/a", "/app/__pycache__/a.pyc"], ()),
+        (["/app/server.log", "/app/server.pid", "/app/.bash_history", "/app/storage/framework/cache/a"], ()),
     ],
 )
 def test_data_is_named_by_its_directory_and_caches_and_logs_are_not(paths, directories):
