@@ -33,6 +33,11 @@ DIRECTORIES_MAX: Final = 3
 """The status of a replica is sent to every node, so it names only those with the most files."""
 _IDLE_FACTOR: Final = 100
 """After a search, the node pauses for this many times as long as that took."""
+START_MARGIN_MS: Final = 10_000
+"""A start lasts at least this long on either side of the time at which the node noticed it.
+
+Without a health check, a replica is ready at once, although its entrypoint may still be writing its configuration.
+"""
 _START_MS_MAX: Final = 120_000
 """After a restart of the daemon, `ready_since_ms` is the time of that restart, and not the end of the start."""
 _PATH_LENGTH_MAX: Final = 200
@@ -47,12 +52,14 @@ def stray_directories(files: Iterable[OwnFile], status: AllocationStatus, dispos
     """Return the directories in which a ready replica has data. No I/O."""
     if status.started_at_ms is None or status.ready_since_ms is None:
         return ()
-    start_ended_ms = min(status.ready_since_ms, status.started_at_ms + _START_MS_MAX)
+    start_began_ms = status.started_at_ms - START_MARGIN_MS
+    ready_ms = min(status.ready_since_ms, status.started_at_ms + _START_MS_MAX)
+    start_ended_ms = max(ready_ms, status.started_at_ms + START_MARGIN_MS)
     ignored_places = (*_TRANSIENT_PLACES, *disposable)
 
     counts: Counter[PurePosixPath] = Counter()
     for file in files:
-        is_from_start = status.started_at_ms - 1000 <= file.changed_at_ms <= start_ended_ms
+        is_from_start = start_began_ms <= file.changed_at_ms <= start_ended_ms
         if is_from_start or not file.size_bytes or _TRANSIENT_NAME.search(file.path):
             continue
         path = PurePosixPath(file.path)

@@ -256,7 +256,9 @@ def test_node_that_loses_the_rule_closes_the_port_until_the_restriction_ends(clu
 
     office.host.network.run("iptables", "-D", "DOCKER-USER", *restriction(cluster))
     office.host.network.unblock()
-    wait_for(lambda: level() == "protected" and len(hosts_open_to_stranger(cluster)) == 3, "the port opens")
+    wait_for(lambda: len(hosts_open_to_stranger(cluster)) == 3, "the port opens")
+    wait_for(lambda: "port 8000" not in str(failover_view(office)["protection"]), "every node reports the open port")
+    assert failover_view(office)["protection"] == {"level": "protected", "gaps": []}
 
 
 @pytest.mark.long

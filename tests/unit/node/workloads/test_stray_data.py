@@ -14,7 +14,7 @@ from orca.model.postgres import SwitchoverRequest
 from tests.support.consensus.scheduler.failover_world import FailoverWorld
 from tests.unit.node.services.test_node_loss import about, predict
 
-STARTED_MS, READY_MS, LATER_MS = 1_000_000, 1_008_000, 1_009_000
+STARTED_MS, READY_MS, LATER_MS = 1_000_000, 1_018_000, 1_019_000
 STATUS = AllocationStatus(
     allocation="a", service="shop/web", node="n", revision=1, started_at_ms=STARTED_MS, ready_since_ms=READY_MS
 )
@@ -44,6 +44,12 @@ def test_data_is_named_by_its_directory_and_caches_and_logs_are_not(paths, direc
 def test_what_a_start_writes_is_not_data_but_what_an_earlier_run_wrote_is():
     assert found("/etc/app/generated.conf", at_ms=READY_MS) == ()
     assert found("/app/db", at_ms=STARTED_MS - 60_000) == ("/app",)
+
+
+@pytest.mark.parametrize(("after_ms", "directories"), [(-3000, ()), (400, ()), (9000, ()), (11_000, ("/etc/app",))])
+def test_entrypoint_may_still_write_although_a_replica_without_a_health_check_is_ready(after_ms, directories):
+    ready_at_once = replace(STATUS, ready_since_ms=STARTED_MS + 300)
+    assert found("/etc/app/generated.conf", at_ms=STARTED_MS + after_ms, status=ready_at_once) == directories
 
 
 def test_restart_of_the_daemon_does_not_hide_data():
