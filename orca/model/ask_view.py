@@ -55,8 +55,9 @@ class AlertDigest(msgspec.Struct, frozen=True, kw_only=True):
 class AnswerReply(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The answer to `question`.
 
-    `topic` is the detected kind of question, and `about` the names it refers to (empty for the whole cluster). If there
-    are no statements, `reason` says why and `examples` lists supported questions. `left_out` lists ignored words.
+    `topic` is the detected kind of question, and `about` the names it refers to (empty for the whole cluster). If the
+    question has no answer, `reason` says why, and any statements are a fallback. Without a topic, `examples` lists
+    supported questions. `left_out` lists ignored words.
     `model` names the language model, if it chose the topic. For a summary, `digest` has the statements in groups.
     """
 

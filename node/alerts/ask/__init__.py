@@ -2,9 +2,11 @@
 
 A question selects one of a fixed list of read-only queries, its *topic* (`topics.py`). `question_parser.py` finds the
 topic by keywords, along with a time range and the services, replicas and nodes that are named, or described as in "the
-database" (`subjects.py`). `follow_up.py` fills in what a question leaves to the earlier ones. If words remain that
-the parser does not know, the local model chooses the topic (`model_topic.py`); without a model, the reply only names
-those words. A misspelled name gets suggestions instead.
+database" (`subjects.py`). `follow_up.py` fills in what a question leaves to the earlier ones.
+
+If no keyword fits or unknown words remain, the answer is a *fallback*: it says so, and adds the state of the named
+service or of the cluster to the topics that were found. The local model may choose one more (`model_topic.py`). An
+answer also says if its subject was not named, but taken from an earlier question or from an alert.
 
 For each topic the endpoint gathers facts (`fact_types.py`) with the caller's permissions, through the same functions
 and routes (`sources.py`) that serve other commands. `answer_builder.py` picks templates over these facts

@@ -1,6 +1,6 @@
 """Build the answer to a parsed question from facts. No I/O."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Final
 
 from msgspec.structs import replace
@@ -17,12 +17,11 @@ from node.alerts.ask import (
     spec_answers,
     troubleshooting,
 )
-from node.alerts.ask.cited_statements import alert_statements, listed, state_statement
+from node.alerts.ask.cited_statements import about_alert, alert_statements, listed, state_statement
 from node.alerts.ask.fact_types import Facts
-from node.alerts.ask.question_parser import Question, not_found
+from node.alerts.ask.question_parser import Question
 from node.alerts.ask.sources import sources_of
-from node.alerts.ask.subjects import KnownNames
-from node.alerts.ask.topics import HISTORY, TROUBLE, Topic
+from node.alerts.ask.topics import HISTORY, OF_ONE_SERVICE, TROUBLE, Topic
 from node.core.redaction import quotable
 from orca.model.ask_view import AnswerReply, Statement
 from orca.model.core_api_view import Observation, ServiceView
@@ -32,22 +31,10 @@ STATEMENTS_MAX: Final = 16
 """The limit for each topic of a question."""
 EXAMPLES: Final = (
     "why is web slow?",
-    "why does web restart?",
     "what changed since yesterday?",
-    "who deployed web?",
-    "where does web run?",
-    "why is web not placed?",
-    "how much memory does web use?",
-    "which nodes have little disk space?",
-    "what does web depend on?",
     "are the backups ok?",
     "can I lose a node?",
     "what should I do first?",
-    "is everything ok?",
-)
-_GUESSED: Final = (
-    "This is the closest answer that Orca has. It cannot see what waits in an app's queues, business figures such as "
-    "sales, or the state of outside providers."
 )
 _FROM_SPEC: Final = {
     Topic.SETTINGS: spec_answers.settings,
@@ -79,28 +66,10 @@ _CHECKS: Final[dict[Topic, Callable[[Question, Facts], list[Statement]]]] = {
 }
 
 
-def unanswered(text: str, question: Question, known: KnownNames, observation: Observation) -> AnswerReply | None:
-    """Return the response for a question that cannot be answered, or None if facts should be gathered."""
-    if question.unknown:
-        reason = not_found(question.unknown, known)
-    elif question.topic is None and not text.strip():
-        reason = "the question is empty"
-    elif question.topic is None and question.left_out:
-        reason = f"Orca does not understand “{quotable(', '.join(question.left_out))}”; ask in other words"
-    elif question.topic is None:
-        reason = "the question was not recognized"
-    else:
-        return None
-    examples = () if question.unknown else _examples(known)
-    return AnswerReply(
-        observation=observation, question=text, reason=reason, left_out=question.left_out, examples=examples
-    )
-
-
 def answer(text: str, question: Question, facts: Facts, observation: Observation) -> AnswerReply:
-    """Answer a question that has a topic."""
-    assert question.topic is not None, "only questions with a topic are answered"
-    found = _preface(question, facts)
+    """Answer each topic of a question."""
+    removed = [display_name(service) for service in question.services if facts.service(service) is None]
+    found = [state_statement(facts, f"{name} is no longer deployed.", "services", "orca ls") for name in removed]
     for topic in question.topics:
         own = list({one.text: one for one in _statements(replace(question, topic=topic), topic, facts)}.values())
         found += own[:STATEMENTS_MAX]
@@ -114,36 +83,64 @@ def answer(text: str, question: Question, facts: Facts, observation: Observation
     alerts = {
         one.id: one for service in (*question.services, *question.more_services) for one in facts.alerts_of(service)
     }
-    if question.is_guessed and not question.services:  # a wrong guess must not hide the incident
-        alerts = {alert.id: alert for alert in incident_answers.asked_alerts(question, facts)}
     found += [
         one for alert in list(alerts.values())[:STATEMENTS_MAX] for one in alert_statements(alert, has_cause=False)
     ]
-    unlike = tuple({one.text: one for one in found}.values())
-    reason = "" if unlike else "no data is available on that topic"
+
+    # A subject that was only assumed, or a fallback, must not hide the incident that was meant.
+    may_be_too_narrow = question.subject_source or (question.is_fallback and question.services)
+    if may_be_too_narrow and not OF_ONE_SERVICE.issuperset(question.topics):
+        others = [alert for alert in facts.firing if alert.id not in alerts][: incident_answers.ALERTS_MAX]
+        found += [about_alert(alert, f"Also firing: {alert.headline}") for alert in others]
+    return reply_with(found, text, question, facts, observation)
+
+
+def reply_with(
+    found: Sequence[Statement], text: str, question: Question, facts: Facts, observation: Observation
+) -> AnswerReply:
+    """Return the reply that has the statements `found`, after those that say how the question was understood."""
+    about = (*map(display_name, question.services), *question.nodes)
+    subject = listed([*about, *question.secrets]) or "the cluster"
+    reason = _reason(question)
+
+    notes = []
+    if question.is_guessed:
+        notes.append(f"{reason} The language model chose the closest query, so this may answer another question.")
+    elif reason:
+        notes.append(reason)
+    if question.is_fallback:
+        topics = ", ".join(topic.value for topic in question.topics)
+        notes.append(f"As a fallback, this is what Orca sees of {subject} ({topics}).")
+    if question.subject_source:
+        notes.append(f"The subject, {subject}, is taken from {question.subject_source}.")
+    if question.ignored:
+        notes.append(f"Not answered: “{', '.join(question.ignored)}”.")
+    preface = [state_statement(facts, " ".join(notes), "the question", "orca ask --help")] if notes else []
+
+    if not (found or reason):
+        reason = "no data is available on that topic"
+    example_name = next((display_name(service.id) for service in facts.services), "web")
     return AnswerReply(
         observation=observation,
         question=text,
-        topic=question.topic.value,
-        about=(*(display_name(one) for one in question.services), *question.nodes),
-        statements=unlike,
-        reason=reason,
-        left_out=(*question.ignored, *(one for one in question.left_out if one not in " ".join(question.ignored))),
+        topic="" if question.topic is None else question.topic.value,
+        about=about,
+        statements=tuple({statement.text: statement for statement in (*preface, *found)}.values()),
+        reason="" if question.is_guessed else reason,
+        left_out=(*question.ignored, *question.left_out),
+        examples=() if question.topic else tuple(example.replace("web", example_name) for example in EXAMPLES),
     )
 
 
-def _preface(question: Question, facts: Facts) -> list[Statement]:
-    """Say how the question's words were taken, wherever the answer could otherwise mislead."""
-    texts = [
-        f"“{word}” can mean {listed([display_name(one) for one in services])}."
-        for word, services in question.ambiguous.items()
-    ]
-    texts += [f"{display_name(one)} is no longer deployed." for one in question.services if facts.service(one) is None]
+def _reason(question: Question) -> str:
+    """Return the sentences that say why the answer is a fallback, or "" if it is not one."""
+    if question.unknown:
+        suggestion = f" Did you mean {' or '.join(question.similar_names[:3])}?" if question.similar_names else ""
+        return f"Orca knows no service, replica or node as “{quotable(', '.join(question.unknown))}”.{suggestion}"
     if question.left_out:
-        texts.append(f"Not checked: “{quotable(' '.join(question.left_out))}”, which Orca does not recognize.")
-    if question.is_guessed:
-        texts.append(_GUESSED)
-    return [state_statement(facts, text, "services", "orca ls") for text in texts]
+        what = "to this question" if question.topic is None else "about that"
+        return f"Orca does not know “{quotable(', '.join(question.left_out))}”, and has no answer {what}."
+    return "Orca has no answer to this question." if question.is_fallback else ""
 
 
 def _statements(question: Question, topic: Topic, facts: Facts) -> list[Statement]:
@@ -208,9 +205,3 @@ def _cluster_statements(question: Question, topic: Topic, facts: Facts) -> list[
         ] or troubleshooting.diagnose_cluster(question, facts)
     services = facts.services[:STATEMENTS_MAX]
     return [one for service in services for one in _service_statements(question, facts, service)[:1]]
-
-
-def _examples(known: KnownNames) -> tuple[str, ...]:
-    """Return the example questions, using the name of an existing service."""
-    name = next((display_name(one.id) for one in known.services), "web")
-    return tuple(one.replace("web", name) for one in EXAMPLES)

@@ -6,16 +6,15 @@ from typing import Final
 
 import msgspec
 
-from node.alerts.ask.question_parser import SUBJECTS_MAX, Question, parse_question
+from node.alerts.ask.question_parser import Question, parse_question
 from node.alerts.ask.subjects import KnownNames
-from node.alerts.ask.topics import THINGS, Topic, supposes_node_loss
-from orca.model.ids import split_service_id
+from node.alerts.ask.topics import OF_ONE_SERVICE, THINGS, Topic, supposes_node_loss
 
 _CONTINUATION: Final = re.compile(
     r"(?i)^\W*(?:(?:ok(?:ay)?|so|but)\W+)?(?:and\W+)?(?:(?:what|how) about|same for|and)\b"
     r"|^\W*(?:(?:ok(?:ay)?|now|then|also)\W+)+(?=(?:for |the )*(?!what)\S+$)"
 )
-_PRONOUN: Final = re.compile(r"(?i)\b(?:it|its|it's|that|this|they|them|their|there|those)\b")
+_PRONOUN: Final = re.compile(r"(?i)\b(?:it|its|it's|that|this|they|them|their|those)\b|\bthere\W*$")
 _OBJECT: Final = re.compile(r"(?i)(?<!\bis )\bit\b(?!')")
 _WHOLE_CLUSTER: Final = re.compile(
     r"(?i)\b(?:everything|cluster|services|nodes|else|other|most|first(?=\W*$)|"
@@ -29,6 +28,9 @@ _REVISED: Final = frozenset({Topic.VERSION, Topic.SETTINGS, Topic.REPLICAS})
 """The earlier values of these are in the list of changes."""
 _OWN_SUBJECT: Final = (THINGS - {Topic.MEMORY, Topic.CPU}) | {Topic.SERVICES, Topic.TOLERANCE}
 """A question such as "are the backups ok?" needs no subject."""
+_FRAGMENT_WORDS_MAX: Final = 3
+"""A question as short as "since when?" does not stand on its own."""
+_SOURCE: Final = "an earlier question"
 
 
 def parse_conversation(earlier: Sequence[str], text: str, known: KnownNames) -> Question:
@@ -44,20 +46,17 @@ def _continued(last: Question, text: str, known: KnownNames) -> Question:
     if len(last.nodes) == 1 and not last.services:  # "can I restart it?"
         named = _OBJECT.sub(lambda _: last.nodes[0], text)
         if named != text and supposes_node_loss(_OBJECT.sub("node", text).casefold()):
-            return parse_question(named, known)
+            return msgspec.structs.replace(parse_question(named, known), subject_source=_SOURCE)
     rest, is_continuation = _CONTINUATION.subn("", text, count=1)
     found = parse_question(rest if is_continuation else text, known)
     if found.services or found.nodes or found.secrets:
-        if not _WHOLE_CLUSTER.search(text):
-            found = _within_projects_of(last, found)
         has_no_topic = found.topic is None or found.is_topic_implied
         return (
             msgspec.structs.replace(found, topic=last.topic, change_kinds=last.change_kinds)
             if has_no_topic and last.topic and is_continuation
             else found
         )
-    is_named = found.has_wrong_name or (found.unknown and not _PRONOUN.search(text))
-    if is_named or not _keeps_subject(found, text, is_continuation=bool(is_continuation)):
+    if found.unknown or not _keeps_subject(found, text, is_continuation=bool(is_continuation)):
         return found
     topic = found.topic or (last.topic if found.span_s is not None else None)
     if found.topic is None and last.topic in _REVISED and _EARLIER.search(text):
@@ -70,7 +69,7 @@ def _continued(last: Question, text: str, known: KnownNames) -> Question:
         wants_summary=found.wants_summary if found.topic else last.wants_summary,
         refers_back=bool(_PRONOUN.search(text)),
         services=last.services,
-        replicas=last.replicas,
+        subject_source=_SOURCE if last.services or last.nodes or last.secrets else "",
         nodes=last.nodes,
         more_services=last.more_services,
         domains=last.domains,
@@ -84,24 +83,11 @@ def _keeps_subject(found: Question, text: str, *, is_continuation: bool) -> bool
         return True
     if _WHOLE_CLUSTER.search(text) or (found.is_summary and not is_continuation):
         return False
-    if is_continuation or _PRONOUN.search(text):
+    has_pronoun = _PRONOUN.search(text.casefold().replace(found.prediction, ""))  # not the "it" of "is it safe"
+    if is_continuation or has_pronoun or found.topic in OF_ONE_SERVICE:
         return True
-    return found.topic not in _OWN_SUBJECT
 
-
-def _within_projects_of(last: Question, found: Question) -> Question:
-    """Narrow a word that fits several services, such as "the database", to the projects of the previous question."""
-    projects = {split_service_id(service)[0] for service in last.services}
-    services = [*found.services, *found.more_services]
-    ambiguous = {}
-    for word, candidates in found.ambiguous.items():
-        meant = tuple(service for service in candidates if split_service_id(service)[0] in projects) or candidates
-        services = [service for service in services if service in meant or service not in candidates]
-        if len(meant) > 1:
-            ambiguous[word] = meant
-    return msgspec.structs.replace(
-        found,
-        services=tuple(services[:SUBJECTS_MAX]),
-        more_services=tuple(services[SUBJECTS_MAX:]),
-        ambiguous=ambiguous,
-    )
+    # In doubt, the whole cluster is meant: that answer includes the subject, while a narrow one hides the rest.
+    # In "is checkout down?", the unknown word may be a subject of its own.
+    is_fragment = len(text.split()) <= _FRAGMENT_WORDS_MAX
+    return is_fragment and not found.left_out and found.topic not in _OWN_SUBJECT

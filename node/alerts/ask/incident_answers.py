@@ -9,7 +9,7 @@ from node.alerts.ask.cited_statements import about_alert, ago, alert_statements,
 from node.alerts.ask.digest import is_handled
 from node.alerts.ask.fact_types import Facts, name_of
 from node.alerts.ask.question_parser import Question
-from node.alerts.ask.topics import ChangeKind, Topic
+from node.alerts.ask.topics import OF_ONE_SERVICE, ChangeKind, Topic
 from node.alerts.ask.troubleshooting import working_services
 from node.monitoring.alert_rules import SPECS
 from orca.model.alert import AlertState, AlertView
@@ -19,9 +19,6 @@ from orca.model.units import format_duration
 
 ALERTS_MAX: Final = 3
 SILENCE_S: Final = 3600
-_OF_ONE_SERVICE: Final = frozenset(
-    {Topic.AUTHOR, Topic.DEPENDENCIES, Topic.REPLICAS, Topic.SETTINGS, Topic.VERSION, Topic.WHERE}
-)
 _ACTIONS: Final = {
     ChangeKind.RESTART: (RemedyAction.RESTART, "a restart"),
     ChangeKind.ROLLBACK: (RemedyAction.ROLLBACK, "a rollback"),
@@ -30,22 +27,16 @@ _ACTIONS: Final = {
 
 
 def in_view_of(alerts: Sequence[AlertView], question: Question) -> Question:
-    """Take "it" or "the logs" to mean the worst incident, and recognize the words of the paths that fail."""
+    """Take "it" or "the logs" to mean the worst incident, if the question has no subject."""
     firing = [alert for alert in alerts if alert.state is AlertState.FIRING]
-    paths = " ".join(path for alert in firing if alert.impact for path in alert.impact.failing_paths)
-    left_out = tuple(word for word in question.left_out if f"/{word.removesuffix('s')}" not in paths)
-    question = replace(question, left_out=left_out)
-
-    if not firing or question.services or question.nodes or question.secrets or left_out:
+    if not firing or question.services or question.nodes or question.secrets or question.unknown:
         return question
 
-    if question.is_guessed and question.topic in {Topic.WHERE, Topic.DEPENDENCIES} and not question.refers_back:
-        # These make little sense without a subject, so the incident is more likely meant.
-        return replace(question, topic=Topic.IMPACT, more_topics=(Topic.FIX, *question.topics))
-
-    needs_subject = question.topic is Topic.LOGS or (question.refers_back and question.topic in _OF_ONE_SERVICE)
+    needs_subject = question.topic is Topic.LOGS or (question.refers_back and question.topic in OF_ONE_SERVICE)
     root = firing[0].root_service or firing[0].service
-    return replace(question, services=(root,)) if needs_subject and root else question
+    if needs_subject and root:
+        return replace(question, services=(root,), subject_source="the most urgent alert")
+    return question
 
 
 def asked_alerts(question: Question, facts: Facts) -> list[AlertView]:

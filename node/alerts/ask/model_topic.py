@@ -5,8 +5,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from node.alerts.ask.question_parser import Question
-from node.alerts.ask.service_terms import DESCRIPTIONS
-from node.alerts.ask.topics import ChangeKind, Topic
+from node.alerts.ask.topics import GENERAL, ChangeKind, Topic
 from node.alerts.local_model.grammar import one_of
 from node.alerts.local_model.messages import Completion
 
@@ -42,7 +41,6 @@ _QUERIES: Final[tuple[tuple[str, Topic | None, str], ...]] = (
     ("health", Topic.HEALTH, "is billing behaving"),
 )
 """Each query's label, topic and an example question."""
-_GENERAL: Final = frozenset({Topic.HEALTH, Topic.DOWN, Topic.NODES})
 _PREFIX: Final = "Choose the query that answers each question of an on-call engineer.\n\n" + "".join(
     f"Q: {example}\nQuery: {label}\n" for label, _, example in _QUERIES
 )
@@ -50,30 +48,20 @@ _PREFIX: Final = "Choose the query that answers each question of an on-call engi
 
 def needs_model(text: str, question: Question) -> bool:
     """Return whether the rules found no topic, or words that they do not know."""
-    is_unclear = question.topic is None or bool(question.left_out or question.unknown)
-    return is_unclear and bool(text.strip()) and not question.has_wrong_name
+    return question.is_fallback and bool(text.strip()) and not question.unknown
 
 
 def with_topic(question: Question, topic: Topic | None) -> Question:
-    """Apply the model's choice. Without one there is no answer, since an unknown word can change the whole question."""
-    if topic is None:
-        return replace(question, topic=None)
-
+    """Add the model's choice to the topics that the keywords gave."""
     # A warning about the loss of a node would alarm someone who mentioned none.
-    topics = [topic]
     mentions_node = bool(question.nodes) or ChangeKind.NODE in question.change_kinds
-    if topic is Topic.TOLERANCE and topic not in question.topics and not mentions_node:
-        topics = [Topic.IMPACT, Topic.FIX]
+    if topic is None or (topic is Topic.TOLERANCE and not mentions_node):
+        return question
 
     # A specific keyword is as reliable as a small model, so the answer covers both.
-    if question.topic is not None and question.topic not in _GENERAL:
-        topics = list(question.topics) if topic in _GENERAL else [*question.topics, *topics]
-
-    # The model only chooses a query. It cannot find a thing that Orca has no name for.
-    unchecked = (*question.unknown, *(word for word in question.left_out if word in DESCRIPTIONS))
-    return replace(
-        question, topic=topics[0], more_topics=tuple(topics[1:]), unknown=(), left_out=unchecked, is_guessed=True
-    )
+    if question.topic is None or question.topic in GENERAL:
+        return replace(question, topic=topic, is_guessed=True)
+    return replace(question, more_topics=(*question.more_topics, topic), is_guessed=True)
 
 
 def topic_request(question: str) -> Completion:

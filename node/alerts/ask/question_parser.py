@@ -3,16 +3,15 @@
 import difflib
 import itertools
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from typing import Final
 
 import msgspec
 
-from node.alerts.ask.ignored_parts import ignored_parts
 from node.alerts.ask.service_terms import DESCRIPTIONS
 from node.alerts.ask.subjects import KnownNames, NameIndex
 from node.alerts.ask.topics import (
-    BEFORE_A_NAME,
+    GENERAL,
     HISTORY,
     KEYWORDS,
     STOP_WORDS,
@@ -28,8 +27,7 @@ from node.alerts.ask.topics import (
     topics_in,
     without_node_loss,
 )
-from orca.model.ids import AllocationId, SecretId, ServiceId, display_name
-from orca.model.run_names import owner_of
+from orca.model.ids import SecretId, ServiceId
 from orca.model.units import format_duration, parse_duration_s
 
 QUESTION_CHARACTERS_MAX: Final = 500
@@ -41,6 +39,8 @@ COMPARED_MAX: Final = 5
 _TYPO_LETTERS_MIN: Final = 5
 _TYPO_SIMILARITY: Final = 0.83
 _NAME_SIMILARITY: Final = 0.65
+_UNKNOWN_PER_KNOWN_MAX: Final = 2
+"""With more unknown words than this for each name and topic, a keyword is taken for a coincidence."""
 _HOUR: Final = 3600
 _DAY: Final = 86_400
 
@@ -71,20 +71,29 @@ _WHAT_HAPPENED: Final = re.compile(r"\b(?:happen\w*|broke|incidents?)\b")
 _WHEN: Final = re.compile(r"\b(?:when (?:\w+ )?(?:did|was|were)|since when|how long (?:ha|ago|wa)\w*|what time)\b")
 _NUMBER: Final = re.compile(r"\d{1,3}(?:[./]\d{1,3})?%?")
 _SHORT_SPAN: Final = re.compile(r"\d{1,6}(?:m|h|d|min)")
+_AMOUNT: Final = re.compile(r"\bhow (?:many|much)\b")
+_FUTURE: Final = re.compile(r"\b(?:will|until)\b")
+_CLAUSE_END: Final = re.compile(r"[,;?!]|\.\s|\b(?:and|but|also|then|plus)\b")
+_PREDICTION: Final = re.compile(r"\b(?:is it (?:safe|ok|okay)(?= to| if)|what (?:\w+ )?(?:happens? )?if)\b")
+_PREDICTING: Final = frozenset({Topic.TOLERANCE, Topic.ROLLBACK_DATA})
+_OVER_TIME: Final = TROUBLE | HISTORY | {Topic.LOGS, Topic.TRAFFIC, Topic.MEMORY, Topic.CPU, Topic.SILENCE}
+"""The other topics report only the present."""
 
 
 class Question(msgspec.Struct, frozen=True, kw_only=True):
-    """A parsed question. `span_s` is None if it has no time range. If `unknown` names remain, it is not answered."""
+    """A parsed question. `span_s` is None if it has no time range."""
 
     topic: Topic | None = None
     services: tuple[ServiceId, ...] = ()
-    replicas: tuple[AllocationId, ...] = ()
     nodes: tuple[str, ...] = ()
     span_s: int | None = None
-    unknown: tuple[str, ...] = ()
     left_out: tuple[str, ...] = ()
-    ignored: tuple[str, ...] = ()
-    """The parts that were understood but are not answered, unlike the unknown words that are `left_out`."""
+    """The words that Orca does not know."""
+    unknown: tuple[str, ...] = ()
+    """Those of `left_out` that are surely meant as names."""
+    similar_names: tuple[str, ...] = ()
+    prediction: str = ""
+    """The words that ask what an action would do, such as "is it safe"."""
     is_topic_implied: bool = False
     """No keyword gives the topic: the question only names something."""
     more_topics: tuple[Topic, ...] = ()
@@ -93,19 +102,22 @@ class Question(msgspec.Struct, frozen=True, kw_only=True):
     domains: tuple[str, ...] = ()
     secrets: tuple[SecretId, ...] = ()
     change_kinds: tuple[ChangeKind, ...] = ()
-    ambiguous: Mapping[str, tuple[ServiceId, ...]] = {}
-    """The words that mean several services."""
     time_range: str = ""
     """The words that gave `span_s`, such as "last night" or "since yesterday"."""
     wants_summary: bool = False
-    has_wrong_name: bool = False
-    """A word in `unknown` is surely meant as a name. The others only stand where a name could."""
     is_node_returning: bool = False
     """It is about a reboot or the like, which keeps the node's disk."""
     refers_back: bool = False
     """It has a pronoun in place of a subject."""
+    subject_source: str = ""
+    """Where the subject comes from if the question names none, such as "an earlier question"."""
     is_guessed: bool = False
     """The model chose a topic, which may be wrong."""
+
+    @property
+    def is_fallback(self) -> bool:
+        """Whether the answer may miss the point, so that it must say so and add the state of its subject."""
+        return self.topic is None or self.is_guessed or bool(self.left_out)
 
     @property
     def is_summary(self) -> bool:
@@ -116,7 +128,17 @@ class Question(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def topics(self) -> tuple[Topic, ...]:
         """All topics, the main one first."""
-        return () if self.topic is None else tuple(dict.fromkeys((self.topic, *self.more_topics)))
+        asked = () if self.topic is None else (self.topic, *self.more_topics)
+        if self.is_fallback:
+            asked += (Topic.HEALTH, Topic.RESTARTS) if self.services else (Topic.HEALTH,)
+        return tuple(dict.fromkeys(asked))
+
+    @property
+    def ignored(self) -> tuple[str, ...]:
+        """The parts that were understood, but that none of the topics answers."""
+        prediction = self.prediction if _PREDICTING.isdisjoint(self.topics) else ""
+        time_range = "" if self.topic is None or _OVER_TIME & {self.topic, *self.more_topics} else self.time_range
+        return tuple(filter(None, (prediction, time_range)))
 
     def covers(self, service: ServiceId) -> bool:
         """Return whether the question is about `service`, or names none."""
@@ -151,38 +173,49 @@ def parse_question(text: str, known: KnownNames) -> Question:
     meant = names.resolve(named, after_article)
     services = tuple(dict.fromkeys(one for ones in meant.values() for one in ones))
     nodes = tuple(dict.fromkeys(names.nodes[one] for one in named if one in names.nodes and one not in meant))
-    unknown, left_out = _unrecognized_words(rest, names, has_subject=any(one not in names.nodes for one in named))
-    if topic is Topic.SECRETS and not named:  # "print the secrets" is not a question
-        unknown, left_out = (*unknown, *left_out), ()
+
+    missing = [word for word, candidates in meant.items() if not candidates]
+    left_out = _unrecognized_words(rest)
+    misspelled = [] if services else [word for word in left_out[:COMPARED_MAX] if _is_surely_a_name(word, names)]
     is_implied = topic is None and bool(named) and not left_out
     topic = Topic.HEALTH if is_implied else topic
+    is_coincidence = len(left_out) > _UNKNOWN_PER_KNOWN_MAX * (len(named) + len(topics_in(rest)))
+    if is_coincidence or _asks_for_more(topic, rest):
+        topic = None
     if topic is Topic.NODES and services and not nodes:
         topic = Topic.WHERE
     secrets = tuple(secret for one in named for secret in names.secrets.get(one, ()))
     topic = Topic.SECRETS if secrets and not services and topic not in HISTORY else topic
+
     more_topics = _more_topics(topic, rest, named, names)
-    is_misspelled = any(_is_surely_a_name(word, names) for word in unknown[:COMPARED_MAX])
+    more_topics += _clause_topics(text, (topic, *more_topics), named)
+    prediction = _PREDICTION.search(text)
     return Question(
         topic=topic,
         more_topics=more_topics,
         services=services[:SUBJECTS_MAX],
         more_services=services[SUBJECTS_MAX:],
-        replicas=tuple(names.replicas[one][1] for one in named if one in names.replicas)[:SUBJECTS_MAX],
         nodes=nodes,
         domains=tuple(one for one in named if one in names.domains),
         secrets=secrets,
         change_kinds=() if secrets or (nodes and not services) else change_kinds_of(rest),
-        ambiguous={word: tuple(ones) for word, ones in meant.items() if len(ones) > 1 and not names.is_project(word)},
         span_s=span_s,
         time_range=f"since {time_range}" if time_range and f"since {time_range}" in text else time_range,
         wants_summary=bool(_SUMMARY.search(rest) or (span_s and _WHAT_HAPPENED.search(rest))),
-        unknown=(*unknown, *(word for word, ones in meant.items() if not ones)),
-        has_wrong_name=is_misspelled or not all(meant.values()),
+        left_out=(*left_out, *missing),
+        unknown=(*misspelled, *missing),
+        similar_names=tuple(name for word in misspelled if word not in DESCRIPTIONS for name in names.near(word)),
+        prediction=prediction[0] if prediction else "",
         is_node_returning=supposes_return(text),
         is_topic_implied=is_implied,
-        left_out=left_out,
-        ignored=() if topic is None else ignored_parts(text, (topic, *more_topics), named, time_range),
     )
+
+
+def _asks_for_more(topic: Topic | None, rest: str) -> bool:
+    """Return whether the question wants what `topic` never gives: "how many users are online?", "when will it end?"."""
+    if topic is Topic.HEALTH and _AMOUNT.search(rest):
+        return True
+    return topic in {Topic.HEALTH, Topic.SINCE, *HISTORY} and bool(_FUTURE.search(rest))
 
 
 def _more_topics(topic: Topic | None, rest: str, named: Sequence[str], names: NameIndex) -> tuple[Topic, ...]:
@@ -208,27 +241,25 @@ def _more_topics(topic: Topic | None, rest: str, named: Sequence[str], names: Na
     return tuple(one for one in dict.fromkeys(found) if one is not topic)
 
 
+def _clause_topics(text: str, topics: Sequence[Topic | None], named: Sequence[str]) -> tuple[Topic, ...]:
+    """Return the topics of the clauses that `topics` do not answer, as in "where is web, and why is it slow?"."""
+    covered = {*topics, *(topic for group in (TROUBLE, HISTORY) if not group.isdisjoint(topics) for topic in group)}
+    if Topic.TOLERANCE in topics:  # "can I restart n2, with n3 down?"
+        covered |= TROUBLE | {Topic.LEADER}
+
+    found: list[Topic] = []
+    for clause in _CLAUSE_END.split(text):
+        asked = topics_in(" ".join("…" if word in named else word for word in clause.split()))
+        if covered.isdisjoint(asked):
+            found += [topic for topic in asked[:1] if topic not in GENERAL]
+    return tuple(found)
+
+
 def _is_surely_a_name(word: str, names: NameIndex) -> bool:
     """Return whether `word` has the form of a name, or is a slip of the finger away from one."""
-    if re.search(r"[./]|^[a-z].*\d", word) or names.near(word, _TYPO_SIMILARITY):
+    if word in DESCRIPTIONS or re.search(r"[./]|^[a-z].*\d", word) or names.near(word, _TYPO_SIMILARITY):
         return True
     return any(sorted(name) == sorted(word) for name in names.near(word, _NAME_SIMILARITY))
-
-
-def not_found(words: Sequence[str], known: KnownNames) -> str:
-    """Return the error message for unknown names, with suggestions."""
-    names = NameIndex(known)
-    shown = ", ".join(repr(one[:60]) for one in words)
-    near = list(dict.fromkeys(name for one in words for name in names.near(one) if one not in DESCRIPTIONS))
-    if all(one in DESCRIPTIONS for one in words):
-        shown += " or recognizable as one"
-    if near:
-        return f"no service, replica or node named {shown}; did you mean {' or '.join(near[:3])}?"
-    every = sorted({display_name(one.id) for one in known.services if owner_of(one.id) == one.id})
-    if not every:
-        return f"no service, replica or node named {shown}; no services are deployed"
-    more = " …" if len(every) > 8 else ""
-    return f"no service, replica or node named {shown}; known services: {', '.join(every[:8])}{more}"
 
 
 def span_text(seconds: int) -> str:
@@ -276,24 +307,8 @@ def _span_of(text: str) -> tuple[int | None, str]:
     return (max(1, min(max(found), SPAN_S_MAX)) if found else None), rest
 
 
-def _unrecognized_words(rest: str, names: NameIndex, *, has_subject: bool) -> tuple[tuple[str, ...], tuple[str, ...]]:
-    """Return the words that look like unknown names, and the other unrecognized words."""
-    unknown: dict[str, None] = {}
-    left: dict[str, None] = {}
-    before, keywords = "", phrase_words(rest)
-    for word in rest.split():
-        is_read = word == "…" or word in STOP_WORDS or topic_of(word) is not None or _SHORT_SPAN.fullmatch(word)
-        if not is_read and word not in keywords and not _NUMBER.fullmatch(word):
-            is_new = word not in unknown and word not in left
-            can_look = is_new and not has_subject and len(unknown) + len(left) < COMPARED_MAX
-            is_name = not has_subject and (
-                before in BEFORE_A_NAME or (can_look and bool(names.near(word, _NAME_SIMILARITY)))
-            )
-            (
-                unknown
-                if is_name or (word in DESCRIPTIONS and not has_subject) or any(one in word for one in "./-")
-                else left
-            )[word] = None
-        if word not in {"the", "a", "an", "my", "our", "service", "node"} or before == "":
-            before = word
-    return tuple(unknown), tuple(left)
+def _unrecognized_words(rest: str) -> tuple[str, ...]:
+    """Return the words that are not names, keywords, numbers or stop words."""
+    known = {"…", *STOP_WORDS, *phrase_words(rest)}
+    words = [word for word in dict.fromkeys(rest.split()) if word not in known and topic_of(word) is None]
+    return tuple(word for word in words if not (_NUMBER.fullmatch(word) or _SHORT_SPAN.fullmatch(word)))

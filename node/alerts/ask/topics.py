@@ -70,6 +70,12 @@ TROUBLE: Final = frozenset(
     {Topic.HEALTH, Topic.DOWN, Topic.SLOW, Topic.ERRORS, Topic.RESTARTS, Topic.FIX, Topic.CAUSE, Topic.IMPACT}
 )
 HISTORY: Final = frozenset({Topic.AUTHOR, Topic.CHANGES})
+GENERAL: Final = frozenset({Topic.HEALTH, Topic.DOWN, Topic.NODES})
+"""Their keywords, such as "ok" and "wrong", also occur in questions about anything else."""
+OF_ONE_SERVICE: Final = frozenset(
+    {Topic.ADDRESS, Topic.DEPENDENCIES, Topic.LOGS, Topic.REPLICAS, Topic.SETTINGS, Topic.VERSION, Topic.WHERE}
+)
+"""Topics that make little sense for the whole cluster."""
 THINGS: Final = frozenset(
     {
         *(Topic.LEADER, Topic.CERTIFICATES, Topic.BACKUPS, Topic.REPLICATION, Topic.STORAGE, Topic.SPACE, Topic.JOBS),
@@ -389,14 +395,7 @@ _PLAIN_TEXT: Final = """
     nightly daily weekly hourly usage renew renewed daemon shows says showing worked even stuff browser roll wipe
 """
 STOP_WORDS: Final = frozenset(_PLAIN_TEXT.split())
-"""Stop words, which say nothing about the topic."""
-_BEFORE_TEXT: Final = """
-    is was does did has of for about service node replica project computer machine server called named restart restarted
-    deployed changed with
-"""
-BEFORE_A_NAME: Final = frozenset(_BEFORE_TEXT.split())
-"""A word that follows one of these is a name, unless it is a stop word."""
-
+"""Words that say nothing about the topic. Any other unknown word may be what the question is about."""
 
 KEYWORDS: Final = tuple(
     dict.fromkeys(re.findall(r"(?<!\\)[a-z]{5,}", " ".join(one for _, words in _WORDS for one in words)))

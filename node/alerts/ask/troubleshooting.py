@@ -29,7 +29,7 @@ from orca.model.alert import AlertRule
 from orca.model.allocation import Phase
 from orca.model.ask_view import Statement
 from orca.model.core_api_view import AllocationView, RolloutState, ServiceView
-from orca.model.event import EventKind, NodeEvent
+from orca.model.event import EventKind
 from orca.model.ids import ServiceId
 from orca.model.member_view import MemberState
 from orca.model.units import format_bytes, format_cpu, format_duration
@@ -126,8 +126,8 @@ def latency(facts: Facts, service: ServiceId, span_s: int) -> list[Statement]:
     one, point = found
     last = newest(one)
     text = (
-        f"The p95 latency of {name} on its slowest route peaked at {_seconds(point.peak)} {span_text(span_s)} and "
-        f"was last measured at {_seconds(last.mean)}."
+        f"The p95 latency of {name} on its slowest route peaked at {format_duration(point.peak)} {span_text(span_s)} "
+        f"and was last measured at {format_duration(last.mean)}."
     )
     return [metric_statement(text, one, point, command)]
 
@@ -285,11 +285,10 @@ def last_change(facts: Facts, service: ServiceId, span_s: int) -> list[Statement
     """Report the latest user change to a service."""
     name = name_of(service)
     found = next((one for one in facts.since(span_s) if one.service == service and one.kind in _CHANGES), None)
-    return [] if found is None else [_changed(facts, found, name)]
-
-
-def _changed(facts: Facts, event: NodeEvent, name: str) -> Statement:
-    return event_statement(facts, f"{name} was last changed {ago(facts, event.at_ms)}.", event, f"orca history {name}")
+    if found is None:
+        return []
+    text = f"{name} was last changed {ago(facts, found.at_ms)}."
+    return [event_statement(facts, text, found, f"orca history {name}")]
 
 
 def diagnose_cluster(question: Question, facts: Facts) -> list[Statement]:
@@ -353,7 +352,3 @@ def is_degraded(service: ServiceView) -> bool:
     """Return whether `service` has fewer ready replicas than desired, or is a database with a replication problem."""
     has_problem = service.postgres is not None and bool(service.postgres.problem)
     return (service.ready < service.replicas or has_problem) and not (is_job(service) or service.is_stopped)
-
-
-def _seconds(value: float) -> str:
-    return format_duration(value)

@@ -7,7 +7,8 @@ from typing import Any, Final
 import msgspec
 import trio
 
-from node.alerts.ask.answer_builder import answer, unanswered
+from node.alerts.ask.answer_builder import answer, reply_with
+from node.alerts.ask.cited_statements import state_statement
 from node.alerts.ask.digest import digest, digest_statements
 from node.alerts.ask.fact_types import NEEDS, Facts, SeriesNeed
 from node.alerts.ask.follow_up import parse_conversation
@@ -105,19 +106,13 @@ class AskEndpoints:
         observation = status.observation
         # In a thread: suggestions compare a word with the names of thousands of services.
         question = await trio.to_thread.run_sync(parse_conversation, call.query.earlier, text, known)
-        if question.left_out:  # a word such as "orders" may be a path that fails
-            evaluated = await self.queries.evaluate(call.caller, page, uses_model=False)
-            question = in_view_of(evaluated.alerts, question)
-
-        topic, failure = None, ""
+        failure = ""
         if needs_model(text, question):
             topic, failure = await self._topic_by_model(text)
             question = with_topic(question, topic)
-        without = await trio.to_thread.run_sync(unanswered, text, question, known, observation)
-        if without is not None:
-            return msgspec.structs.replace(without, reason=without.reason + failure)
+        model = self.model.name if question.is_guessed else ""
         if question.is_summary:
-            return await self._answer_with_summary(call, question, page)
+            return msgspec.structs.replace(await self._answer_with_summary(call, question, page), model=model)
 
         alerts = await self.queries.evaluate(call.caller, page)
         question = in_view_of(alerts.alerts, question)
@@ -147,7 +142,10 @@ class AskEndpoints:
 
         missing = {one.node: one for one in (*page.silent, *silent)}
         found = await trio.to_thread.run_sync(answer, text, question, facts, observation)
-        return msgspec.structs.replace(found, silent=tuple(missing.values()), model=self.model.name if topic else "")
+        statements = found.statements
+        if failure:
+            statements += (state_statement(facts, failure, "language model", "orca model"),)
+        return msgspec.structs.replace(found, statements=statements, silent=tuple(missing.values()), model=model)
 
     @route(
         "GET",
@@ -171,15 +169,9 @@ class AskEndpoints:
         if question.span_s is not None:
             period = asked_period(question.time_range, question.span_s, page.observation.at_ms, call.query.utc_offset_s)
         summary = await self._summarize(call, period, page)
-        return AnswerReply(
-            observation=page.observation,
-            question=call.query.question,
-            topic=question.topics[0].value,
-            statements=digest_statements(summary),
-            digest=summary,
-            left_out=(*question.ignored, *question.left_out),
-            silent=page.silent,
-        )
+        facts = Facts(now_ms=page.observation.at_ms)
+        reply = reply_with(digest_statements(summary), call.query.question, question, facts, page.observation)
+        return msgspec.structs.replace(reply, digest=summary, silent=page.silent)
 
     async def _summarize(self, call: Call[Any, Any], period: Period | None, page: EventsReply) -> AlertDigest:
         if period is not None:
@@ -207,7 +199,7 @@ class AskEndpoints:
         return await trio.to_thread.run_sync(digest, facts, period, page.observation, page.silent)
 
     async def _topic_by_model(self, text: str) -> tuple[Topic | None, str]:
-        """Return the model's choice, and a remark for the end of a sentence if the request failed."""
+        """Return the model's choice, and a sentence for the answer if the request failed."""
         if self.model.unavailable_reason():
             return None, ""
         try:
@@ -215,7 +207,7 @@ class AskEndpoints:
         except NotAvailableError as error:
             # A model that is still available was only slow or busy.
             advice = "" if self.model.unavailable_reason() else "; it may still be starting, so ask again in a minute"
-            return None, f" ({error.message}{advice})"
+            return None, f"The language model could not help: {error.message}{advice}."
 
     async def _read_sources(self, call: Call[Any, Any], question: Question) -> dict[str, Any]:
         """Return the fields of the facts that come from other routes."""

@@ -28,7 +28,8 @@ CONVERSATION: Final[ContextVar["Conversation | None"]] = ContextVar("conversatio
         "Each statement cites its source (an event, metric, alert or "
         "cluster state) and a command that shows more. Keywords or the node's language model choose what to "
         "look up; no internet access is used. In `orca shell`, a question may refer to the previous ones. "
-        "If there is no answer, the command lists example questions and exits with code 3."
+        "If Orca has no answer, it says so, shows the state of the named service or of the cluster as a fallback, "
+        "and exits with code 3."
     ),
     is_plain=True,
     examples=["orca ask 'why is web slow?'"],
@@ -49,7 +50,7 @@ async def ask(session: Session, question: str) -> int:
         session.console.data(reply)
     else:
         show_answer(reply, session.console)
-    return 0 if reply.statements else EXIT_UNKNOWN
+    return EXIT_UNKNOWN if reply.reason or not reply.statements else 0
 
 
 async def _answer(reads: "NodeReads", question: str, earlier: tuple[str, ...]) -> "AnswerReply":
@@ -71,22 +72,22 @@ def show_answer(reply: "AnswerReply", console: "Console") -> None:
     from orca.cli.output.response_tables import unreachable_text
     from orca.cli.output.text_layout import clean, wrap
 
-    if reply.digest is not None and not reply.left_out:
+    if reply.digest is not None and not (reply.left_out or reply.model):
         show_digest(reply.digest, console)
         return
 
     if not reply.statements:
         for line in wrap(f"no answer: {clean(reply.reason)}", console.width):
             console.line(line, "yellow")
-    if reply.model and reply.statements:
-        about = f" of {', '.join(reply.about)}" if reply.about else ""
-        console.line(clean(f"looked up: {reply.topic}{about} (chosen by {reply.model})"), "dim")
+    if reply.topic and reply.statements:
+        chooser = f" (with {reply.model})" if reply.model else ""
+        console.line(clean(f"topic: {reply.topic}{chooser}; subject: {', '.join(reply.about) or 'the cluster'}"), "dim")
     for one in reply.statements:
         for line in wrap(clean(one.text), console.width):
             console.line(line)
         console.line(f"  {clean(_source(one.citation))}", "dim")
         console.line(f"  {clean(one.command)}", "bold")
-    if reply.left_out and reply.statements:
+    if reply.left_out and reply.statements and not reply.reason:
         console.line(f"ignored: {clean(', '.join(reply.left_out))}", "yellow")
     if reply.examples:
         console.line("example questions:", "dim")

@@ -33,11 +33,16 @@ async def test_question_is_answered_from_node_state() -> None:
             assert (reply.about, reply.topic) == (("web",), "restarts")
             assert any("web keeps restarting" in one.text for one in reply.statements)
             assert "first" in (await client.ask("what should I do first?")).statements[0].text
-            assert not (await client.ask("tell me a joke")).statements
+            assert "no answer" in (await client.ask("tell me a joke")).reason
         done = await orca(f"{host}:{port}", "ask", "why", "is", "web", "down?")
         assert (done.returncode, b"orca alerts show crash-loop:default/web" in done.stdout) == (0, True)
-        done = await orca(f"{host}:{port}", "ask", "tell me a joke")
-        assert (done.returncode, done.stdout[:9]) == (3, b"no answer")
+        assert done.stdout.startswith(b"topic: outage; subject: web\n")
+        for question in ("tell me a joke", "what the heck happened today"):
+            done = await orca(f"{host}:{port}", "ask", question)
+            printed = b" ".join(done.stdout.split())
+            assert done.returncode == 3
+            assert b"As a fallback" in printed
+            assert b"orca alerts show crash-loop:default/web" in printed
 
 
 async def test_slow_model_is_reported_and_a_repeated_question_is_answered(monkeypatch) -> None:
@@ -48,15 +53,16 @@ async def test_slow_model_is_reported_and_a_repeated_question_is_answered(monkey
     async with serving(control, ApiListen(host="127.0.0.1")) as addresses:
         host, port = addresses.tcp[0]
         async with open_client(NodeAddress(host=host, port=port)) as client:
-            assert (await client.ask("anything yoyoing?")).reason.startswith("Orca does not understand “yoyoing”")
+            assert (await client.ask("anything yoyoing?")).reason.startswith("Orca does not know “yoyoing”")
             control.model.reason, control.model.text = "", " restarts"
             with monkeypatch.context() as patch:
                 patch.setattr(control.model, "complete", time_out)
                 vague, named = await client.ask("anything yoyoing?"), await client.ask("is web yoyoing?")
-            for text in (vague.reason, named.reason):
-                assert "within 20s; it may still be starting, so ask again" in text
-            assert not named.statements, "it would answer another question"
-            assert (await client.ask("anything yoyoing?")).topic == "restarts"
+            for reply in (vague, named):
+                assert "As a fallback" in reply.statements[0].text
+                assert "within 20s; it may still be starting, so ask again" in reply.statements[-1].text
+            chosen = await client.ask("anything yoyoing?")
+            assert (chosen.topic, chosen.reason, chosen.model) == ("restarts", "", control.model.name)
 
 
 async def test_checks_use_the_permissions_of_the_caller() -> None:
@@ -86,7 +92,7 @@ async def test_project_token_gets_no_answers_about_other_projects() -> None:
             if question == "what+is+wrong":
                 assert b"bank/pay" in answer.body
             if question == "is+web+ok":
-                assert "no service" in msgspec.json.decode(answer.body)["reason"]
+                assert "does not know “web”" in msgspec.json.decode(answer.body)["reason"]
 
 
 async def test_summary_covers_only_the_projects_of_the_token() -> None:

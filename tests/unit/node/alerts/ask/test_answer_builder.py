@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.alerts.ask.answer_builder import answer, unanswered
+from node.alerts.ask.answer_builder import answer
 from node.alerts.ask.fact_types import Facts
 from node.alerts.ask.question_parser import KnownNames, Question, parse_question
 from node.alerts.ask.topics import Topic
@@ -54,9 +54,6 @@ def asked(
     )
     known = KnownNames(services=views, nodes={one.name: one.id for one in members})
     question = parse_question(text, known)
-    without = unanswered(text, question, known, OBSERVATION)
-    if without is not None:
-        return without
     facts = Facts(
         now_ms=NOW_MS,
         services=views,
@@ -145,8 +142,7 @@ def test_healthy_is_reported_only_when_true() -> None:
 
 def test_unrecognized_question_returns_examples_with_a_real_name() -> None:
     reply = asked("sing for me", service("shop/pay"))
-    assert reply.statements == ()
-    assert reply.reason
+    assert reply.reason == "Orca does not know “sing”, and has no answer to this question."
     assert "why is shop/pay slow?" in reply.examples
 
 
@@ -231,7 +227,9 @@ _ODD = st.sampled_from(
 @given(st.lists(_WORDS | _ODD, max_size=12).map(" ".join) | st.text(max_size=60))
 def test_any_question_gets_supported_sentences_or_a_reason(text: str) -> None:
     reply = asked(text, well(), figures=(series("memory_bytes", 5.0, slot=0), series("latency_p95_s", 0.1)))
-    assert bool(reply.statements) != bool(reply.reason)
+    assert reply.statements or reply.reason
+    if reply.statements and reply.reason:
+        assert "As a fallback" in reply.statements[0].text
     for one in reply.statements:
         assert one.citation.text
         assert one.command.startswith("orca ")

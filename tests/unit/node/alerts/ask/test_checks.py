@@ -153,8 +153,8 @@ def test_phrasing_selects_its_check(topic, text):
         ("is report ok", "failed with exit code 3"),
         ("is everything ok", "failed with exit code 3"),
         ("is mailer ok", "no longer deployed"),
-        ("are payments working", "Not checked: “payments”"),
-        ("is api's smtp relay ok", "Not checked: “smtp relay”"),
+        ("are payments working", "does not know “payments”"),
+        ("is api's smtp relay ok", "does not know “smtp, relay”"),
         ("are disks and backups ok", "The last backup failed: denied"),
         ("are disks and backups ok", "n1 has only 3% of its disk space free"),
         ("is the disk of n2 ok", "Not checked: the disk of n2"),
@@ -237,11 +237,10 @@ def test_follow_up_can_ask_about_restarting_the_node():
 @pytest.mark.parametrize(
     ("text", "ignored"),
     [
-        ("where does api run and why is it slow?", ("where does api run",)),
-        ("Show the logs of api. Who deployed it?", ("show the logs of api",)),
+        ("is it ok now", ()),
         ("which image did api use yesterday", ("yesterday",)),
         ("is it safe to restart api", ("is it safe",)),
-        ("why is api slow in norway, and which port does it use", ("which port does it use", "norway")),
+        ("why is api slow in norway, and which port does it use", ("norway",)),
         ("are disks and backups ok", ()),
         ("why is api slow and crashing today?", ()),
         ("what changed, and who did it?", ()),
@@ -250,6 +249,19 @@ def test_follow_up_can_ask_about_restarting_the_node():
 )
 def test_answer_names_the_part_of_the_question_that_it_ignores(text, ignored):
     assert answer(text, parse_question(text, KNOWN), FACTS, OBSERVATION).left_out == ignored
+
+
+@pytest.mark.parametrize(
+    ("text", "topics"),
+    [
+        ("where does api run and why is it slow?", (Topic.SLOW, Topic.WHERE)),
+        ("Show the logs of api. Who deployed it?", (Topic.AUTHOR, Topic.LOGS)),
+        ("why is api slow, and which port does it use", (Topic.SLOW, Topic.ADDRESS)),
+        ("ok, where do api and records run?", (Topic.WHERE,)),
+    ],
+)
+def test_every_clause_is_answered(text, topics):
+    assert parse_question(text, KNOWN).topics == topics
 
 
 def test_changes_have_author_and_time_once_each_and_can_be_narrowed():

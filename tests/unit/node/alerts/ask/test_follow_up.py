@@ -42,8 +42,12 @@ KNOWN = KnownNames(services=tuple(view_of(one, ready=1) for one in SPECS), specs
         (["is store ok", "did anything change?"], Topic.CHANGES, ["store"]),
         (["is store ok", "what do the logs say?"], Topic.LOGS, ["store"]),
         (["is store ok", "what is wrong with it?"], Topic.DOWN, ["store"]),
-        (["is store ok", "are all requests failing?"], Topic.DOWN, ["store"]),
-        (["is store ok", "what changed?", "who made the last deploy?"], Topic.AUTHOR, ["store"]),
+        (["is store ok", "are all requests failing?"], Topic.DOWN, []),
+        (["is store ok", "what changed?", "who made the last deploy?"], Topic.AUTHOR, []),
+        (["is store ok", "when did the outage start"], Topic.SINCE, []),
+        (["is store ok", "is there a backup"], Topic.BACKUPS, []),
+        (["is store ok", "is checkout down"], Topic.DOWN, []),
+        (["is store ok", "is it safe to reboot the server"], Topic.TOLERANCE, []),
         (["is store ok", "what uses the most memory?"], Topic.MEMORY, []),
         (["is store ok", "is everything ok?"], Topic.HEALTH, []),
         (["is store ok", "what's broken?"], Topic.DOWN, []),
@@ -66,11 +70,11 @@ def test_model_chooses_the_topic_only_when_keywords_do_not():
     assert [with_topic(parsed, one).topic for one in (Topic.SLOW, None)] == [Topic.SLOW, None]
 
 
-def test_description_means_the_service_in_the_project_of_the_last_question():
+def test_earlier_question_does_not_narrow_a_description():
     other = ServiceSpec(project="bank", name="ledger", source=ContainerImage(image="postgres:16"))
     known = KnownNames(services=(*KNOWN.services, view_of(other, ready=1)), specs={**KNOWN.specs, other.id: other})
     assert len(parse_conversation([], "is the database ok?", known).services) == 2
-    assert parse_conversation(["is web1 ok?"], "is the database ok?", known).services == ("default/store",)
+    assert len(parse_conversation(["is web1 ok?"], "is the database ok?", known).services) == 2
 
 
 def test_subject_outlasts_the_question_that_named_it():

@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from node.alerts.ask.answer_builder import answer, unanswered
+from node.alerts.ask.answer_builder import answer
 from node.alerts.ask.follow_up import parse_conversation
 from node.alerts.ask.incident_answers import in_view_of
 from node.alerts.ask.model_topic import needs_model, with_topic
@@ -44,7 +44,8 @@ OUTAGE = replace(alert(LOOP, "crm/api", NOW_MS - 300_000), service="crm/api", ch
 def test_answer_starts_with_what_was_asked(earlier, text, start):
     question = in_view_of([OUTAGE], parse_conversation(earlier, text, KNOWN))
     reply = answer(text, question, replace(FACTS, alerts=(OUTAGE,)), OBSERVATION)
-    assert sentences(reply).startswith(start)
+    statements = reply.statements[1:] if question.subject_source else reply.statements
+    assert statements[0].text.startswith(start)
     assert not reply.left_out
     assert not needs_model(text, question)
 
@@ -54,14 +55,14 @@ def test_deploy_that_is_only_near_in_time_is_not_blamed():
     assert said("did a deploy cause it?", alerts=(outage,)).startswith("No evidence ties")
 
 
-def test_unknown_words_are_named_unless_the_model_chooses_a_query():
+def test_choice_of_the_model_keeps_the_unknown_words():
     text = "is the api queue backing up?"
     question = parse_conversation([], text, KNOWN)
     assert needs_model(text, question)
-    assert "“queue, backing”" in unanswered(text, with_topic(question, None), KNOWN, OBSERVATION).reason
+    assert with_topic(question, None) == question
 
     chosen = with_topic(question, Topic.SLOW)
-    assert (chosen.topics, chosen.left_out) == ((Topic.SLOW,), ("queue",))
+    assert (chosen.topic, chosen.left_out) == (Topic.SLOW, ("queue", "backing"))
 
 
 @pytest.mark.parametrize("text", ["why is wbe slow", "is n3 ok", "is shop/cart up"])
@@ -92,21 +93,21 @@ def guessed(text, topic):
 @pytest.mark.parametrize(
     ("text", "chosen", "topics"),
     [
-        ("may I go to bed", Topic.TOLERANCE, (Topic.IMPACT, Topic.FIX)),
-        ("may I yank a server", Topic.TOLERANCE, (Topic.TOLERANCE,)),
-        ("where to dig", Topic.WHERE, (Topic.IMPACT, Topic.FIX, Topic.WHERE)),
-        ("where does api dwell", Topic.WHERE, (Topic.WHERE,)),
+        ("may I go to bed", Topic.TOLERANCE, (Topic.HEALTH,)),
+        ("may I yank a server", Topic.TOLERANCE, (Topic.TOLERANCE, Topic.HEALTH)),
+        ("where to dig", Topic.FIX, (Topic.WHERE, Topic.FIX, Topic.HEALTH)),
+        ("where does api dwell", Topic.WHERE, (Topic.WHERE, Topic.HEALTH, Topic.RESTARTS)),
     ],
 )
-def test_choice_that_lacks_its_subject_gives_way_to_the_incident(text, chosen, topics):
+def test_choice_of_the_model_is_added_to_the_fallback(text, chosen, topics):
     assert guessed(text, chosen)[0] == topics
 
 
 def test_wrong_choice_admits_its_limits_and_still_shows_the_incident():
     _, text = guessed("how many refunds so far", Topic.VERSION)
-    assert "It cannot see" in text
+    assert "has no answer about that. The language model chose the closest query" in text
     assert OUTAGE.headline in text
-    assert "It cannot see" not in said("is api ok?")
+    assert "no answer" not in said("is api ok?")
 
 
 def test_changes_say_which_revision_is_blamed():

@@ -2,9 +2,9 @@
 
 import pytest
 
-from node.alerts.ask.question_parser import KnownNames, Question, not_found, parse_question
+from node.alerts.ask.question_parser import KnownNames, Question, parse_question
 from node.alerts.ask.topics import Topic
-from orca.model.ids import AllocationId, NodeId, ServiceId
+from orca.model.ids import NodeId, ServiceId
 from tests.support.orca.commands.views import allocation_view, service
 
 WEB, API, PAY = ServiceId("default/web"), ServiceId("default/api"), ServiceId("shop/pay")
@@ -87,9 +87,9 @@ def test_question_is_classified_by_topic(text: str, topic: Topic, services: tupl
         "🦆" * 300,
     ],
 )
-def test_off_topic_question_is_not_answered(text: str) -> None:
+def test_off_topic_question_gets_only_a_fallback(text: str) -> None:
     found = parse_question(text, KNOWN)
-    assert found.topic is None or found.unknown or found.left_out, found
+    assert found.is_fallback, found
 
 
 @pytest.mark.parametrize(
@@ -97,7 +97,7 @@ def test_off_topic_question_is_not_answered(text: str) -> None:
     [
         ("why is wbe slow", "wbe"),
         ("why is wbe on n1", "wbe"),
-        ("is checkout down?", "checkout"),
+        ("is kafka down?", "kafka"),
         ("where does shop/cart run", "shop/cart"),
     ],
 )
@@ -105,10 +105,9 @@ def test_unknown_name_is_reported_and_not_treated_as_the_whole_cluster(text: str
     assert parse_question(text, KNOWN).unknown == (name,)
 
 
-def test_unknown_name_suggests_similar_or_existing_names() -> None:
-    assert "did you mean web" in not_found(("wbe",), KNOWN)
-    assert "known services: api, shop/pay, web" in not_found(("zzzzz",), KNOWN)
-    assert "no services are deployed" in not_found(("web",), KnownNames())
+def test_unknown_name_suggests_similar_names() -> None:
+    assert parse_question("why is wbe slow", KNOWN).similar_names == ("web",)
+    assert parse_question("is kafka ok", KNOWN).similar_names == ()
 
 
 def test_unrecognized_words_are_listed() -> None:
@@ -135,10 +134,8 @@ def test_time_span_is_parsed(text: str, span_s: int | None) -> None:
 
 
 def test_replicas_and_nodes_are_known_by_name_and_id() -> None:
-    assert (
-        parse_question("why is web.1 slow", KNOWN).replicas
-        == parse_question("why is aaaaaaaaaaaa slow", KNOWN).replicas
-    )
+    for name in ("web.1", "aaaaaaaaaaaa"):
+        assert parse_question(f"why is {name} slow", KNOWN).services == (WEB,)
     assert parse_question("is athene ok", KNOWN).nodes == parse_question("is n-def ok", KNOWN).nodes == ("Athene",)
 
 
@@ -157,7 +154,3 @@ def test_same_name_in_two_projects_means_both() -> None:
     known = KnownNames(services=(service("shop/web"), service("bank/web")))
     assert parse_question("is web ok", known).services == (ServiceId("shop/web"), ServiceId("bank/web"))
     assert parse_question("is shop ok", known).services == (ServiceId("shop/web"),)
-
-
-def test_only_a_replica_id_is_parsed_as_an_id() -> None:
-    assert parse_question("is aaaaaaaaaaaa ok", KNOWN).replicas == (AllocationId("aaaaaaaaaaaa"),)
