@@ -22,8 +22,8 @@ _EXCLUDED_COMMANDS: Final = frozenset({"shell", "completion"})
 _CREDENTIAL_VARIABLES: Final = ("ORCA_TOKEN", "ORCA_TOKEN_FILE", "ORCA_CA")
 _HOW: Final = (
     "Enter any command without the leading `orca`. Tab completes services, replicas, nodes, revisions and "
-    "secrets, `?` after a command or a space shows help, and Ctrl-R searches the history. A line that ends in `?` "
-    "is passed to `ask`. `>` and `>>` write the output to a file.\n\n"
+    "secrets, `?` after a command or a space shows help, and Ctrl-R searches the history. A sentence that is not a "
+    "command, and any line that ends in `?`, is passed to `ask`. `>` and `>>` write the output to a file.\n\n"
     "\b\nFor example:\n"
     "  watch status\n"
     "  logs web | grep error | tail 5\n"
@@ -33,7 +33,8 @@ _HOW: Final = (
     "If the connected node fails, the shell switches to another one. Without an SSH context, a node on another "
     "host must run with `--api 0.0.0.0:6880` and requires $ORCA_TOKEN and $ORCA_CA.\n\n"
     "Without a terminal, the shell runs the commands on standard input and exits with the code of the first one"
-    " that fails."
+    " that fails. There and with `-c`, a sentence without `?` is answered but fails with code 2, because it may be a"
+    " mistyped command."
 )
 
 
@@ -46,6 +47,7 @@ _HOW: Final = (
 def shell_command(session: Session, command: str | None) -> int:
     """Start the shell."""
     from orca.cli.conversation import Conversation
+    from orca.cli.sentences import is_sentence
     from orca.repl.line_execution import Commands
     from orca.repl.line_execution import Session as Shell
 
@@ -78,6 +80,7 @@ def shell_command(session: Session, command: str | None) -> int:
         help_of=_help_of,
         enter_context=enter_context,
         aliases=ALIASES,
+        is_sentence=is_sentence,
     )
     export_credentials(session)
     CONVERSATION.set(conversation)

@@ -14,7 +14,7 @@ from orca.errors import InvalidRequestError, NodeUnreachableError, OrcaError
 from orca.model.units import parse_duration_s
 from orca.repl.cluster_cache import ClusterCache
 from orca.repl.filters import HELP as FILTERS
-from orca.repl.pipeline import Pipeline, Redirect, is_incomplete, parse
+from orca.repl.pipeline import Pipeline, Redirect, as_question, is_incomplete, parse
 from orca.repl.status_poller import StatusPoller
 from orca.repl.subprocess_pipeline import run_pipeline
 from orca.repl.switch_node import find_replacement, reach
@@ -28,7 +28,7 @@ BUILT_IN: Final = {
     "help": "help [COMMAND]: show help (or press ? while typing)",
     "exit": "exit: leave the shell (or press Ctrl-D)",
 }
-_SYNTAX: Final = "End a line with `?` to ask a question, or with `> FILE` or `>> FILE` to save its output."
+_SYNTAX: Final = "Type a sentence to ask a question. End a command with `> FILE` or `>> FILE` to save its output."
 
 
 class Commands(msgspec.Struct, frozen=True, kw_only=True):
@@ -37,6 +37,7 @@ class Commands(msgspec.Struct, frozen=True, kw_only=True):
     `run` runs a command and returns its exit code, `ask` fetches the state from a node address, `tell` prints an error,
     and `help_of` returns a command's help. `repeatable` identifies read-only commands, which are safe to retry.
     `enter_context` adopts the current context and returns its address. `aliases` maps other names to `names`.
+    `is_sentence` tells a question from a command, given its words and the cluster's names.
     """
 
     run: Callable[[Sequence[str]], int]
@@ -48,6 +49,7 @@ class Commands(msgspec.Struct, frozen=True, kw_only=True):
     help_of: Callable[[Sequence[str]], str]
     enter_context: Callable[[], str] | None = None
     aliases: Mapping[str, str] = {}
+    is_sentence: Callable[[Sequence[str], ClusterCache], bool] | None = None
 
 
 def _seconds(text: str) -> float:
@@ -93,15 +95,37 @@ class Session:
         held = ""
         for line in [*text.splitlines(), None]:
             whole = held if line is None else (f"{held}\n{line}" if held else line)
-            if line is not None and is_incomplete(whole):
+            if line is not None and self.continues(whole):
                 held = whole
                 continue
             held = ""
             if whole.strip():
-                self.code = self.run_line(whole)
+                self.code = self._run_or_ask(whole, is_script=stops_at_failure)
             if self.is_over or (self.code and stops_at_failure):
                 break
         return self.code
+
+    def continues(self, text: str) -> bool:
+        """Return whether `text` needs another line. The apostrophe in a sentence does not open a quote."""
+        return is_incomplete(self._as_question(text) or text)
+
+    def _as_question(self, text: str) -> str | None:
+        is_sentence = self.commands.is_sentence
+        if is_sentence is None:
+            return None
+        return as_question(text, lambda words: is_sentence(words, self.prober.last_good))
+
+    def _run_or_ask(self, text: str, *, is_script: bool) -> int:
+        if self._as_question(text) is not None:
+            self.refresh()  # the words may be the names of services that the last line has deployed
+        question = self._as_question(text)
+        code = self.run_line(question or text)
+        if question is None or not is_script:
+            return code
+
+        # "take backup" gets an answer too, and a script must not go on as if that had made a backup.
+        message = "not a command, so it was only answered as a question"
+        return self.commands.tell(InvalidRequestError(message, hint="end a question with `?`, or begin it with `ask`"))
 
     def run_line(self, text: str) -> int:
         """Run one line until a step fails, print any error, and return the exit code."""

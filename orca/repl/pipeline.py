@@ -5,8 +5,8 @@ A leading `orca` is optional.
 
 import re
 import shlex
-from collections.abc import Sequence
-from itertools import pairwise
+from collections.abc import Callable, Sequence
+from itertools import pairwise, takewhile
 from typing import Final
 
 import msgspec
@@ -21,6 +21,13 @@ _WRITE, _APPEND = "\0>", "\0>>"
 """Stand for unquoted redirections, to tell them from arguments. No argument can contain NUL."""
 _QUOTED_OR_REDIRECT: Final = re.compile(r"""'[^']*'|"(?:\\.|[^"\\])*"|\\.|#.*|(?<!\S)(>>?)""")
 _QUESTION: Final = re.compile(r"\s*(?:orca\s+)?(?P<question>[^|#\s][^|\n]*?\?)(?P<rest>\s*|\s*\|.*|\s+>.*)", re.DOTALL)
+_QUOTED: Final = r""""[^"]*"|(?<!\w)'[^']*'"""
+_BEFORE_FILTERS: Final = re.compile(
+    rf"\s*(?:orca\s+)?(?P<stage>(?:{_QUOTED}|[^|])*?)(?P<rest>\s*\|.*|\s+#.*|\s*)", re.DOTALL
+)
+_WORD: Final = re.compile(rf"(?:{_QUOTED}|\S)+")
+_COMMAND_SYNTAX: Final = re.compile(r"--?\w.*|--|&&|.*\\")
+"""Flags, chains and backslashes, which no sentence has."""
 _TAKE_ANY_TEXT: Final = frozenset({"exec", "run", "cp", "watch", "help"})
 
 
@@ -48,6 +55,28 @@ def is_incomplete(text: str) -> bool:
     except ValueError:
         return True
     return bool(words) and words[-1] in (_PIPE, _AND)
+
+
+def as_question(text: str, is_sentence: Callable[[Sequence[str]], bool]) -> str | None:
+    """Return the `ask` command for a line that is a sentence without a `?`, or None for any other line.
+
+    `is_sentence` gets the words before the first filter. The question includes any `>`, so that "is latency > 1s"
+    overwrites no file.
+    """
+    line = _BEFORE_FILTERS.fullmatch(text)
+    if line is None or text.lstrip().startswith("#"):
+        return None
+    marked = _QUESTION.fullmatch(text)
+    if marked is not None and _is_question(marked["question"]):
+        return None
+
+    words = _WORD.findall(line["stage"])
+    if any(_COMMAND_SYNTAX.fullmatch(word) for word in words):
+        return None
+    before_redirect = list(takewhile(lambda word: not word.startswith(">"), words))
+    if not is_sentence(before_redirect):
+        return None
+    return f"ask -- {shlex.quote(line['stage'])}{line['rest']}"
 
 
 def parse(text: str) -> tuple[Pipeline, ...]:

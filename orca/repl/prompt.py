@@ -20,7 +20,7 @@ from prompt_toolkit.output import ColorDepth
 from orca.repl.cluster_cache import ClusterCache
 from orca.repl.filters import HELP as FILTERS
 from orca.repl.line_execution import BUILT_IN, Session
-from orca.repl.pipeline import is_incomplete, last_stage
+from orca.repl.pipeline import last_stage
 
 REFRESH_S: Final = 1.0
 STALE_S: Final = 6.0
@@ -129,7 +129,7 @@ class Prompt:
         @keys.add("enter", filter=is_typing)
         def _enter(event: KeyPressEvent) -> None:
             buffer = event.current_buffer
-            if is_incomplete(buffer.text) and not buffer.text.strip().startswith("#"):
+            if self._session.continues(buffer.text) and not buffer.text.strip().startswith("#"):
                 buffer.insert_text("\n")
             else:
                 buffer.validate_and_handle()

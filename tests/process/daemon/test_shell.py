@@ -64,10 +64,31 @@ def test_commands_options_and_live_names_are_completed(shell: Terminal) -> None:
 
 
 def test_follow_up_question_is_about_the_service_of_the_previous_one(node: Node) -> None:
-    lines = b"where does hello run? | head 1\nand its logs?\nask --json what about its version\n"
+    lines = b"where does hello run? | head 2\nand its logs?\nask --json what about its version\n"
     text, _, reply = node.cli("shell", stdin=lines).good().out.partition("{")
     assert "orca logs hello" in text
     assert json.loads("{" + reply)["about"] == ["hello"]
+
+
+def test_sentence_is_asked_and_changes_nothing(shell: Terminal, node: Node) -> None:
+    shell.type("what's the image of hello\r")
+    shell.wait_for("topic: version; subject: hello")
+    shell.wait_for(PROMPT)
+    shell.type("stop hello from crashing please\r")
+    shell.wait_for("As a fallback")
+    shell.wait_for(PROMPT)
+    assert "stopped" not in node.cli("ls").good().out
+
+
+@pytest.mark.parametrize(
+    ("line", "message"),
+    [("stauts", "`orca status`"), ("deplyo hello", "`orca deploy`"), ("take backup", "end a question with `?`")],
+)
+def test_script_stops_at_a_line_that_is_not_a_command(node: Node, line: str, message: str) -> None:
+    done = node.cli("shell", stdin=f"{line}\nps\n".encode())
+    assert done.code == 2
+    assert message in done.err
+    assert "ENDPOINT" not in done.out
 
 
 def test_slow_link_does_not_block_commands_or_typing(node: Node, tmp_path: Path) -> None:
