@@ -71,7 +71,7 @@ _WHAT_HAPPENED: Final = re.compile(r"\b(?:happen\w*|broke|incidents?)\b")
 _WHEN: Final = re.compile(r"\b(?:when (?:\w+ )?(?:did|was|were)|since when|how long (?:ha|ago|wa)\w*|what time)\b")
 _NUMBER: Final = re.compile(r"\d{1,3}(?:[./]\d{1,3})?%?")
 _SHORT_SPAN: Final = re.compile(r"\d{1,6}(?:m|h|d|min)")
-_AMOUNT: Final = re.compile(r"\bhow (?:many|much)\b")
+_AMOUNT_OR_PERSON: Final = re.compile(r"\b(?:how many|how much|who)\b")
 _FUTURE: Final = re.compile(r"\b(?:will|until)\b")
 _CLAUSE_END: Final = re.compile(r"[,;?!]|\.\s|\b(?:and|but|also|then|plus)\b")
 _PREDICTION: Final = re.compile(r"\b(?:is it (?:safe|ok|okay)(?= to| if)|what (?:\w+ )?(?:happens? )?if)\b")
@@ -213,7 +213,7 @@ def parse_question(text: str, known: KnownNames) -> Question:
 
 def _asks_for_more(topic: Topic | None, rest: str) -> bool:
     """Return whether the question wants what `topic` never gives: "how many users are online?", "when will it end?"."""
-    if topic is Topic.HEALTH and _AMOUNT.search(rest):
+    if topic is Topic.HEALTH and _AMOUNT_OR_PERSON.search(rest):
         return True
     return topic in {Topic.HEALTH, Topic.SINCE, *HISTORY} and bool(_FUTURE.search(rest))
 

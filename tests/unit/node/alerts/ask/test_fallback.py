@@ -30,6 +30,7 @@ def asked(*questions):
         ("is stripe having an outage", "the cluster"),
         ("how many users are online", "the cluster"),
         ("how many users does api have", "crm/api"),
+        ("who looks after api", "crm/api"),
         ("when will api be back", "crm/api"),
         ("how long until it is fixed", "the cluster"),
     ],
