@@ -52,7 +52,7 @@ class TelemetrySection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown
 
 
 class SummarySection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """`[ai.summary]`: accounts of incidents. Without `url`, the local model writes them and nothing is sent."""
+    """`[ai.summary]`: summaries of alerts. Without `url`, the local model writes them and nothing is sent."""
 
     url: str = ""
     """OpenAI-compatible endpoint (Ollama, vLLM, LiteLLM, llama-server), such as http://127.0.0.1:11434/v1."""
@@ -66,8 +66,8 @@ class SummarySection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_f
     timeout_s: float = 60.0
     """Response timeout, at most 300. Large models are slow without a GPU; the standard alert text does not wait."""
 
-    notify: bool = False
-    """Send the account in a follow-up to each notification. Off, because an account may be wrong."""
+    notify: bool | None = None
+    """Send the summary in a follow-up to each notification. Default: only to channels added with 0.6 or later."""
 
     def __post_init__(self) -> None:
         if self.url and not self.url.startswith(("http://", "https://")):
@@ -224,7 +224,7 @@ class AutoRemediateSection(_Section, frozen=True):
 
 
 class AiSection(_Section, frozen=True):
-    """The local language model, which writes accounts of incidents, reads unfamiliar logs and helps `orca ask`."""
+    """The local language model, which writes summaries of alerts and helps `orca ask`."""
 
     enabled: bool = True
     """Use the model if llama-cpp-python is installed."""

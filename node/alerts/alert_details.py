@@ -1,25 +1,27 @@
-"""Read one alert or one service in detail, waiting for the models if the caller asks for that."""
+"""Read one alert or one service in detail, waiting for the model's summary if the caller asks for that."""
 
+from collections.abc import Collection
 from dataclasses import dataclass
 from typing import Final
 
 import msgspec
 import trio
 
+from node.alerts.diagnosis.collector import INTERNAL_VIEWER
 from node.alerts.diagnosis.driver import Situation
 from node.alerts.on_demand_evaluation import AlertQueries, find_alert
 from node.alerts.report.reader import ReportReader
 from node.alerts.rule_engine import service_of
-from node.alerts.summaries.accounts import Accounts
 from node.api.caller import Caller
 from node.api.query_param_types import AlertCausesQuery
 from orca.errors import ForbiddenError
-from orca.model.alert import AlertCausesReply, AlertState, DiagnosisReply
-from orca.model.ids import ServiceId, split_service_id
+from orca.model.alert import AlertCausesReply, AlertState, AlertView, DiagnosisReply
+from orca.model.ids import ProjectName, ServiceId, split_service_id
 from orca.model.incident_report import IncidentReport
 
 MODEL_WAIT_S: Final = 25.0
 """Afterwards the response says that the summary is pending, and the model goes on."""
+PROSE_WAIT_S: Final = 300.0
 
 
 @dataclass(frozen=True)
@@ -28,35 +30,40 @@ class AlertDetails:
 
     queries: AlertQueries
     reports: ReportReader
-    accounts: Accounts
 
     async def causes(self, caller: Caller, query: AlertCausesQuery) -> AlertCausesReply:
         """Return the alert with its log output. Raises NotFoundError and ForbiddenError."""
-        done, deadline = self.queries.diagnoser.completions.done, trio.current_time() + MODEL_WAIT_S
+        wait_s = PROSE_WAIT_S if query.prose else MODEL_WAIT_S if query.model else 0.0
+        deadline = trio.current_time() + wait_s
         while True:
-            heard = done.count
+            # The finding may change while the model writes, and then needs another summary.
             reply = await self._read(caller, query.alert)
-            is_pending = reply.alert.summary is not None and reply.alert.summary.is_pending
-            if not (query.model and is_pending and trio.current_time() < deadline):
-                break
-            await done.wait(heard, deadline - trio.current_time())
-        if not (query.prose and self.accounts.model):
-            return reply
-        account = await self.accounts.write(await self.reports.read(caller, reply))
-        return msgspec.structs.replace(reply, alert=msgspec.structs.replace(reply.alert, prose=account))
+            alert = reply.alert
+            if alert.state is AlertState.FIRING or query.prose:
+                (alert,) = await self.queries.with_summaries(caller, [alert])
+            if alert.summary is None or not alert.summary.is_pending or trio.current_time() >= deadline:
+                return msgspec.structs.replace(reply, alert=alert)
+            with trio.move_on_at(deadline):
+                await self.queries.summarizer.wait_for(alert)
 
-    async def report(self, caller: Caller, name: str, *, uses_model: bool = False) -> IncidentReport:
+    async def report(self, caller: Caller, name: str) -> IncidentReport:
         """Return the alert's incident report. Raises NotFoundError and ForbiddenError."""
-        return await self.reports.read(caller, await self._read(caller, name, uses_model=uses_model))
+        return await self.reports.read(caller, await self._read(caller, name))
 
-    async def _read(self, caller: Caller, name: str, *, uses_model: bool = True) -> AlertCausesReply:
+    async def incident(self, name: str, projects: Collection[ProjectName]) -> tuple[AlertView, IncidentReport]:
+        """Implements `summarizer.ReadIncident`."""
+        viewer = msgspec.structs.replace(INTERNAL_VIEWER, projects=tuple(projects))
+        reply = await self._read(viewer, name)
+        return reply.alert, await self.reports.read(viewer, reply)
+
+    async def _read(self, caller: Caller, name: str) -> AlertCausesReply:
         service = service_of(name)
         if service is not None:
             caller.check_project(split_service_id(service)[0])
         elif caller.projects:
             raise ForbiddenError(f"{caller.actor} is limited to projects, and alert {name[:80]!r} belongs to none")
         page = await self.queries.history(caller, service)
-        found = await self.queries.evaluate(caller, page, has_output=True, uses_model=uses_model)
+        found = await self.queries.evaluate(caller, page, has_output=True)
         (alert,) = await self.queries.with_kept_diagnoses(caller, [find_alert(found.alerts, name)])
         if alert.summary is None:
             situation = Situation(found.alerts, page.events, page.observation.at_ms, caller.visible_projects)

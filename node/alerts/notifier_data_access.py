@@ -2,10 +2,10 @@
 
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
-from typing import Final
 
 import msgspec
 
+from consensus.state.records import ChannelRecord
 from node.alerts.alert_details import AlertDetails
 from node.alerts.diagnosis.collector import INTERNAL_VIEWER
 from node.alerts.diagnosis.driver import Situation
@@ -28,9 +28,6 @@ from orca.model.ids import ProjectName, SecretId, ServiceName, service_id, split
 from orca.model.member_view import MemberView
 from orca.model.quorum_view import QuorumReply
 
-SUMMARY_WAITS: Final = 12
-"""Five minutes in total."""
-
 
 @dataclass(frozen=True)
 class NodeAdapter:
@@ -45,7 +42,8 @@ class NodeAdapter:
     secrets: SecretValues
     recorder: Record
     has_leader: Callable[[], bool]
-    sends_accounts: bool
+    sends_summaries: bool | None
+    """None leaves it to each channel."""
     announcements: Callable[[], Iterable[Announcement]]
 
     def open_feed(self) -> EventFeed:
@@ -94,17 +92,14 @@ class NodeAdapter:
         situation = Situation(alerts, events, self.reader.observation().at_ms, () if project is None else (project,))
         return self._sendable(await self.details.queries.diagnoser.diagnose(situation))
 
-    async def examine(self, alert: str) -> AlertView:
-        """Return the diagnosed alert once the model has read its log and, if `sends_accounts`, written one."""
-        for _ in range(SUMMARY_WAITS):
-            found = (await self.details.causes(INTERNAL_VIEWER, AlertCausesQuery(alert=alert, model=True))).alert
-            if found.summary is None or not found.summary.is_pending:
-                break
-        if self.sends_accounts:
-            found = (await self.details.causes(INTERNAL_VIEWER, AlertCausesQuery(alert=alert, prose=True))).alert
-            if found.prose is not None and not found.prose.text:
-                found = msgspec.structs.replace(found, prose=None)  # having nothing to add is not worth a message
-        return self._sendable([found])[0]
+    async def examine(self, alert: str, channel: ChannelRecord) -> AlertView | None:
+        """Return the alert once the model has written its summary, or None if `channel` gets no summaries."""
+        is_wanted = channel.gets_summaries if self.sends_summaries is None else self.sends_summaries
+        if not (is_wanted and self.details.queries.summarizer.model):
+            return None
+        viewer = msgspec.structs.replace(INTERNAL_VIEWER, projects=(channel.project,) if channel.project else ())
+        reply = await self.details.causes(viewer, AlertCausesQuery(alert=alert, prose=True))
+        return self._sendable([reply.alert])[0]
 
     def _sendable(self, alerts: Sequence[AlertView]) -> tuple[AlertView, ...]:
         """Redact log text again with all secrets of its projects, since it leaves the cluster."""
@@ -134,4 +129,5 @@ def _redacted(alert: AlertView, secrets: tuple[str, ...] | None) -> AlertView:
         output=tuple(without_secrets(one, secrets) for one in alert.output),
         evidence=tuple(replace(one, text=without_secrets(one.text, secrets)) for one in alert.evidence),
         summary=replace(alert.summary, text=without_secrets(alert.summary.text, secrets)),
+        prose=alert.prose and replace(alert.prose, text=without_secrets(alert.prose.text, secrets), sentences=()),
     )

@@ -17,6 +17,7 @@ from node.alerts.operator_actions import AlertService
 from node.alerts.remedies import remedies_of, service_to_fix, why_no_remedy
 from node.alerts.rule_engine import evaluate, service_of
 from node.alerts.service_interfaces import ServiceReads
+from node.alerts.summaries.summarizer import Summarizer
 from node.api.caller import Caller
 from node.api.query_param_types import EVENTS_LIMIT_MAX, EventsQuery
 from node.cluster.membership import Membership
@@ -49,6 +50,7 @@ class AlertQueries:
     services: ServiceReads
     membership: Membership
     diagnoser: Diagnoser
+    summarizer: Summarizer
     evaluated: Hook[[tuple[AlertView, ...]]] = field(default_factory=Hook)
     """Called with the alerts of all projects after each evaluation."""
 
@@ -90,9 +92,7 @@ class AlertQueries:
             page = msgspec.structs.replace(page, events=(*older.events, *page.events), earlier=older.earlier)
         return page
 
-    async def evaluate(
-        self, caller: Caller, page: EventsReply, *, has_output: bool = False, uses_model: bool = True
-    ) -> AlertsReply:
+    async def evaluate(self, caller: Caller, page: EventsReply, *, has_output: bool = False) -> AlertsReply:
         """Return the alerts in a `history`, including resolved ones. Firing ones are diagnosed."""
         members = self.membership.members()
         names = {one.id: one.name for one in members if one.id is not None}
@@ -108,8 +108,8 @@ class AlertQueries:
         events, found = await trio.to_thread.run_sync(run_rules)
         annotated = with_operator_actions(found, alert_admin.marks, alert_admin.silences(), at_ms)
         situation = Situation(annotated, events, at_ms, caller.visible_projects)
-        alerts = await self.diagnoser.diagnose(situation, has_output=has_output, uses_model=uses_model)
-        if uses_model and not (caller.projects or caller.is_relayed):
+        alerts = await self.diagnoser.diagnose(situation, has_output=has_output)
+        if not (caller.projects or caller.is_relayed):
             self.evaluated(alerts)
         # Channels are cluster-wide, so they are hidden from project-limited callers.
         told = {} if caller.projects else self.channels.notified_channels()
@@ -120,25 +120,39 @@ class AlertQueries:
             silent=page.silent,
         )
 
-    async def keep_diagnoses(self, caller: Caller) -> None:
-        """Diagnose the firing alerts for this node's history, without starting the model."""
-        await self.evaluate(caller, await self.history(caller), uses_model=False)
+    async def with_summaries(self, caller: Caller, alerts: Sequence[AlertView]) -> tuple[AlertView, ...]:
+        """Add the model's summaries. Those that no node has written yet are queued, and marked as pending."""
+        if any(map(self.summarizer.needs_summary, alerts)):
+            self.summarizer.adopt(await self._kept_by_peers(caller))
+        for alert in alerts:
+            self.summarizer.request(alert, caller.visible_projects)
+        return tuple(map(self.summarizer.with_summary, alerts))
+
+    def kept_here(self, caller: Caller) -> tuple[AlertView, ...]:
+        """Return the diagnoses that this node has kept, with the summaries that it has."""
+        return tuple(map(self.summarizer.with_summary, self.diagnoser.history.visible_to(caller.visible_projects)))
 
     async def with_kept_diagnoses(self, caller: Caller, alerts: Sequence[AlertView]) -> tuple[AlertView, ...]:
         """Give the resolved `alerts` the diagnoses that any node made while they fired."""
-        kept, peers = list(self.diagnoser.history.visible_to(caller.visible_projects)), self.events.peers
+        if not any(alert.state is AlertState.RESOLVED for alert in alerts):
+            return tuple(alerts)
+        kept = (*self.kept_here(caller), *await self._kept_by_peers(caller))
+        return tuple(with_kept_diagnosis(alert, kept) for alert in alerts)
+
+    async def _kept_by_peers(self, caller: Caller) -> list[AlertView]:
+        kept: list[AlertView] = []
+        peers = self.events.peers
 
         async def read(node: NodeId) -> None:
             with suppress(OrcaError):  # it is down, or of an older release
                 async with peers.client(node, caller) as client:
                     kept.extend((await client.alerts(is_kept=True)).alerts)
 
-        if any(one.state is AlertState.RESOLVED for one in alerts):
-            with trio.move_on_after(KEPT_READ_S):
-                async with trio.open_nursery() as nursery:
-                    for node in peers.others_for(caller):
-                        nursery.start_soon(read, node)
-        return tuple(with_kept_diagnosis(one, kept) for one in alerts)
+        with trio.move_on_after(KEPT_READ_S):
+            async with trio.open_nursery() as nursery:
+                for node in peers.others_for(caller):
+                    nursery.start_soon(read, node)
+        return kept
 
     async def remedies(self, caller: Caller, named: str) -> RemediesReply:
         """Return the safe actions for the alert with ID `named`, without taking any. Raises NotFoundError."""

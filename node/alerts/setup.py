@@ -20,7 +20,6 @@ from node.alerts.endpoints.cluster_questions import AskEndpoints
 from node.alerts.endpoints.custom_rules import CustomRuleEndpoints
 from node.alerts.endpoints.reports import ReportEndpoints
 from node.alerts.event_retention import RetainedEvents
-from node.alerts.local_model.background import BackgroundCompletions
 from node.alerts.local_model.driver import LocalModel
 from node.alerts.notifications.channel_management import ChannelService
 from node.alerts.notifications.driver import Notifier
@@ -29,9 +28,9 @@ from node.alerts.on_demand_evaluation import AlertQueries
 from node.alerts.operator_actions import AlertService
 from node.alerts.report.reader import ReportReader
 from node.alerts.service_interfaces import ServiceChanges, ServiceReads
-from node.alerts.summaries.accounts import Accounts
 from node.alerts.summaries.driver import EndpointWriter
 from node.alerts.summaries.local_writer import LocalWriter
+from node.alerts.summaries.summarizer import Summarizer, Writer
 from node.api.routing import routes_of
 from node.cluster.setup import ClusterServices
 from node.core.announcement import Announcement
@@ -62,18 +61,18 @@ def alerts_feature(  # noqa: PLR0913 - injected dependencies
     admin = AlertService(proposer, reader)
     cluster_name = context.config.cluster.name
     channels = ChannelService(identity.node, identity.cluster, proposer, reader, secrets.values.open, cluster_name)
-    completions = BackgroundCompletions(model)
+    summarizer = Summarizer(_writer(config, model))
     state = _cluster_reader(context, cluster, tunnels)
     read_files = ConfigFiles(cluster.blob_sharing, context.blobs).read
     collector = Collector(services, state, workloads.replicas, read_files, monitoring.series.read)
     traffic = TrafficReader(cluster.mesh, monitoring.recent_requests, secrets.values.readable_by)
-    diagnoser = Diagnoser(services, collector, completions, DiagnosisHistory(), traffic)
-    queries = AlertQueries(monitoring.events, admin, channels, services, membership, diagnoser)
+    diagnoser = Diagnoser(services, collector, DiagnosisHistory(), traffic)
+    queries = AlertQueries(monitoring.events, admin, channels, services, membership, diagnoser, summarizer)
     snapshot = context.alerts.source = AlertSnapshot(partial(queries.alerts, INTERNAL_VIEWER), context.alerts.changed)
     queries.evaluated.subscribe(snapshot.update)
     series, replicas, routes = monitoring.series, workloads.replicas, context.routes
     reports = ReportReader(services, replicas, series, secrets.values.readable_by, secrets.credentials.mask_text)
-    details = AlertDetails(queries, reports, _accounts(config, LocalWriter(model, completions), cluster))
+    details = AlertDetails(queries, reports)
     new_feed = partial(EventFeed, monitoring.events, RetainedEvents)
     adapter = NodeAdapter(
         new_feed,
@@ -85,7 +84,7 @@ def alerts_feature(  # noqa: PLR0913 - injected dependencies
         secrets.values,
         context.record,
         has_leader=lambda: cluster.replica.leader is not None,
-        sends_accounts=config.prose.notify,
+        sends_summaries=config.prose.notify,
         announcements=announcements,
     )
     notifier = Notifier(
@@ -107,29 +106,36 @@ def alerts_feature(  # noqa: PLR0913 - injected dependencies
             "notifications": notifier.run,
             "automatic remediation": remediation.run,
             "language model": model.run,
-            "alert summaries": completions.run,
+            "alert summaries": partial(summarizer.run, details.incident),
             "alert snapshot": snapshot.run,
             "diagnosis history": partial(diagnoser.history.persist, context.data_path / FILE_NAME),
-            "alert evaluation": partial(_evaluate_on_voters, context, state, queries),
+            "alert evaluation": partial(_evaluate_in_background, context, cluster, state, queries),
         },
         counters={"model_questions": model.counts},
     )
 
 
-async def _evaluate_on_voters(context: NodeContext, state: ClusterReader, queries: AlertQueries) -> None:
+async def _evaluate_in_background(
+    context: NodeContext, cluster: ClusterServices, state: ClusterReader, queries: AlertQueries
+) -> None:
+    node = context.identity.node
+
     def is_voter() -> bool:
-        return context.identity.node in state.voters()
+        return node in state.voters()
 
-    await evaluate_after_failures(context.events, is_voter, partial(queries.keep_diagnoses, INTERNAL_VIEWER))
+    async def evaluate() -> None:
+        """Keep the diagnoses. Many nodes may see one failure, but at most two of them start their models."""
+        alerts = (await queries.alerts(INTERNAL_VIEWER)).alerts
+        own = [alert for alert in alerts if cluster.replica.is_leader or alert.nodes[:1] == (node,)]
+        await queries.with_summaries(INTERNAL_VIEWER, own)
+
+    await evaluate_after_failures(context.events, is_voter, evaluate)
 
 
-def _accounts(config: AiSection, local_writer: LocalWriter, cluster: ClusterServices) -> Accounts:
-    def names() -> list[str]:
-        state = cluster.replica.state
-        return [*(one.spec.name for one in state.services.values()), *(one.name for one in state.nodes.values())]
-
-    writer = EndpointWriter(config.prose) if config.prose.url else local_writer
-    return Accounts(writer if config.enabled else None, names)
+def _writer(config: AiSection, model: LocalModel) -> Writer | None:
+    if not config.enabled:
+        return None
+    return EndpointWriter(config.prose) if config.prose.url else LocalWriter(model)
 
 
 def _cluster_reader(context: NodeContext, cluster: ClusterServices, tunnels: Tunnels) -> ClusterReader:

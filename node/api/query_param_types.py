@@ -184,8 +184,8 @@ class AlertCausesQuery(_Params, frozen=True):
     """Parameters of `GET /v1/alerts/causes`."""
 
     alert: Annotated[str, Meta(min_length=1, max_length=300, description="Alert ID")]
-    model: Annotated[bool, Meta(description="Wait for the node's local model to write the summary")] = False
-    prose: Annotated[bool, Meta(description="Add a model's account of the incident, if there is a model")] = False
+    model: Annotated[bool, Meta(description="Wait up to 25 s for a model's summary")] = False
+    prose: Annotated[bool, Meta(description="Wait until a model has written its summary, if there is one")] = False
 
 
 class AlertReportQuery(_Params, frozen=True):

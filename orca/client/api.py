@@ -481,7 +481,7 @@ class NodeClient(NodeReads, CallGroup):
 
     @contextlib.asynccontextmanager
     async def alert_account(self, alert: str) -> AsyncGenerator[AsyncIterator[AccountUpdate], None]:
-        """Stream an alert's incident report, then a model's account of it after each sentence."""
+        """Stream an alert's incident report, then a model's summary of it."""
         async with (
             self._open(target_of("/v1/alerts/account", (("alert", alert),)), "application/x-ndjson") as stream,
             aclosing(line_items(stream, AccountUpdate)) as items,

@@ -109,7 +109,7 @@ class NodeReads:
     async def alert_causes(self, alert: str, *, by_model: bool = False, has_prose: bool = False) -> AlertCausesReply:
         """Return one alert with its replicas' log output.
 
-        `by_model` waits for the local model's summary. `has_prose` adds a model's account. Both are slow.
+        `by_model` waits up to 25 s for a model's summary, and `has_prose` up to five minutes.
         """
         query: Query = (("alert", alert), ("model", by_model or None), ("prose", has_prose or None))
         return await self._get(target_of("/v1/alerts/causes", query), AlertCausesReply)

@@ -190,10 +190,10 @@ class SummaryAuthor(enum.Enum):
 
 
 class AlertSummary(msgspec.Struct, frozen=True, kw_only=True):
-    """Two sentences: what broke and its likely cause, then the next step.
+    """The rules' finding in two sentences: what broke and its likely cause, then the next step.
 
-    `model` names the language model that chose a log line or a change to follow them. For a template, `note` says why
-    a model that was needed added nothing, and `is_pending` means that it is still reading the log.
+    `is_pending` means that a model is still writing the alert's `prose`. Only older nodes set `model` and `note`, if
+    their model chose a log line or a change to quote, or failed to.
     """
 
     text: str
@@ -221,11 +221,9 @@ class CauseRanking(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
 
 
 class AlertProse(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """An account of an incident, written by `model` from the incident report. It may be wrong.
+    """The summary that `model` wrote of an incident: what the error means, and how it can arise. It may be wrong.
 
-    `lines` are log lines that the model selected, verbatim. `text` joins them, the `sentences` and their evidence.
-    `has_nothing_to_add` means that the model finished and found nothing beyond the headline. `note` says how much was
-    omitted, or why there is no text. Only older nodes set `is_cause_unknown`, if their model could not tell the cause.
+    `note` says why there is no `text`. `sentences` has the same text. Only older nodes set the other fields.
     """
 
     model: str
@@ -235,6 +233,11 @@ class AlertProse(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     is_cause_unknown: bool = False
     lines: tuple[ReportItem, ...] = ()
     has_nothing_to_add: bool = False
+
+    @property
+    def label(self) -> str:
+        """The words that stand before `text` wherever it is shown."""
+        return f"Summary by the model {self.model}, which may be wrong"
 
 
 class AlertImpact(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -302,8 +305,9 @@ class AlertView(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     and `timeline` is oldest first. `is_recovering` means that the cause has ended and only its symptoms remain.
     `impact` is null if the alert is resolved or no effect on users is known. `next_step` is the summary's advice.
     `changes` are the recent ones in the project, the most suspect first. `failure` is the decisive error or symptom.
+    `prose` is a model's summary, once it is written.
 
-    `output` (replica log lines, most relevant first), `ranking` and `prose` appear only in `GET /v1/alerts/causes`.
+    `output` (replica log lines, most relevant first) and `ranking` appear only in `GET /v1/alerts/causes`.
     """
 
     id: str
@@ -363,7 +367,7 @@ class AlertView(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def headline(self) -> str:
-        """The summary, marked if a model added to it, or else the first fact."""
+        """The rules' finding, marked if an older node's model added to it, or else the first fact."""
         if self.summary is None:
             return self.facts[0]
         mark = " (last quote chosen by a model)" if self.summary.by is SummaryAuthor.MODEL else ""

@@ -1,4 +1,4 @@
-"""API bodies for incident reports and the accounts that models write from them."""
+"""API bodies for incident reports and the summaries that models write from them."""
 
 import msgspec
 
@@ -29,7 +29,7 @@ class IncidentReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tr
 
 
 class AccountUpdate(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """One line of `GET /v1/alerts/account`: the account so far, which is null without a model.
+    """One line of `GET /v1/alerts/account`: the model's summary so far, which is null without a model.
 
     Only the first line has the `report`, and only the last `is_complete`.
     """

@@ -25,7 +25,7 @@ pytestmark = [pytest.mark.steps, pytest.mark.alone]  # on a busy machine, more s
 INCIDENTS, IMAGES = load_set("everyday")
 TIMEOUT_S = 180
 MODEL_TIMEOUT_S = 600
-"""Eight accounts take over three minutes on two idle cores, and in a full run the unit tests share those cores."""
+"""Eight summaries take a minute on two idle cores, but in a full run the unit tests share those cores."""
 
 
 def deploy(node, incident):
@@ -189,18 +189,12 @@ def test_real_model_summarizes_the_reports_without_a_network(traffic, recordings
         pytest.skip("no language model is installed (orca model get)")
     traffic.close()
 
-    # Take the change out of one headline, so that the model has something certain to add.
-    login = recordings / "login.json"
-    without_change, count = re.subn(r" Shortly before, .*?SESSION_TTL.*?\.(?= )", "", login.read_text())
-    assert count
-    login.write_text(without_change)
-
     offline = ["unshare", "--map-root-user", "--net", sys.executable, "-m", "simulations.bench.summaries"]
-    command = [*offline, "accounts", "--recordings", str(recordings), "--model", installed]
+    command = [*offline, str(recordings), "--model", installed]
     done = subprocess.run(command, capture_output=True, text=True, timeout=MODEL_TIMEOUT_S, cwd=ROOT, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
 
     sections = {section.split()[0]: section for section in re.split(r"(?m)^## ", done.stdout)[1:]}
     assert sections.keys() == {incident.name for incident in INCIDENTS}
-    assert re.search(r"sentence:.*SESSION_TTL", sections["login"]), done.stdout
+    assert re.search(r"summary: This means that .*30m", sections["login"]), done.stdout
     assert PASSWORD not in done.stdout

@@ -15,7 +15,7 @@ from tests.support.paths import ROOT
 @pytest.mark.nightly
 @pytest.mark.alone
 @pytest.mark.model
-def test_without_a_network_the_model_finds_the_line_that_rules_miss_and_writes_a_cited_account(tmp_path):
+def test_without_a_network_the_model_explains_a_known_and_an_unfamiliar_error(tmp_path):
     installed = os.environ[INSTALLED_MODEL]
     if not installed:
         pytest.skip("no language model is installed (orca model get)")
@@ -30,8 +30,8 @@ def test_without_a_network_the_model_finds_the_line_that_rules_miss_and_writes_a
         check=False,
     )
     assert done.returncode == 0, done.stdout + done.stderr
-    known, _, unfamiliar = " ".join(done.stdout.split()).partition("summary (last quote chosen by ")
-    assert "summary: crash keeps restarting, probably because a required setting is missing" in known, done.stdout
-    assert "shop logged “INFO tax table for 2027 is absent, checkout halted”." in unfamiliar, done.stdout
-    account = done.stdout.partition("account written by the model ")[2]
-    assert re.search(r"\n  \[\d+\] crash logged: warning: settings.env is damaged at line 3\n", account), done.stdout
+    assert "finding: crash keeps restarting, probably because a required setting" in " ".join(done.stdout.split())
+    summaries = re.findall(r"which may be wrong:\n((?:  .*\n)+)", done.stdout)
+    assert len(summaries) == 2, done.stdout
+    assert "DATABASE_URL" in summaries[0]
+    assert "tax" in summaries[1]

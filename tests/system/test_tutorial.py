@@ -448,7 +448,7 @@ def test_real_model_explains_an_alert_on_a_server(cluster, laptop):
     shown = laptop.orca("alerts", "explain", "crash").good().out
 
     print(shown)  # noqa: T201 - shown by `pytest -rP`
-    assert "account written by the model real" in shown
+    assert "Summary by the model real" in shown
     laptop.orca("rm", "crash", "--yes").good()
 
 

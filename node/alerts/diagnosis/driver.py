@@ -1,4 +1,4 @@
-"""Diagnose alerts: gather observations, find root causes, merge alerts and attach summaries."""
+"""Diagnose alerts: gather observations, find root causes, merge alerts and word the findings."""
 
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
@@ -28,9 +28,7 @@ from node.alerts.diagnosis.result import Diagnosis, Project
 from node.alerts.diagnosis.root_cause import diagnose
 from node.alerts.diagnosis.summary_parts import alert_brief, service_brief, unread_note
 from node.alerts.diagnosis.timeline import timeline_of
-from node.alerts.local_model.background import BackgroundCompletions
 from node.alerts.service_interfaces import ServiceReads
-from node.alerts.summaries.summarizer import Summarizer
 from orca.model.alert import (
     AlertState,
     AlertSummary,
@@ -69,26 +67,21 @@ class _Findings:
 
 
 class Diagnoser:
-    """Never waits for the model: a summary is pending until a later call finds the model's result."""
+    """Decides by rules alone. No model has a say in a diagnosis."""
 
     def __init__(
         self,
         services: ServiceReads,
         collector: Collector,
-        completions: BackgroundCompletions,
         history: DiagnosisHistory,
         traffic: TrafficReader | None = None,
     ) -> None:
         self._traffic = traffic
         self._services = services
         self._collector = collector
-        self._summarizer = Summarizer(completions)
-        self.completions = completions
         self.history = history
 
-    async def diagnose(
-        self, situation: Situation, *, has_output: bool = False, uses_model: bool = True
-    ) -> tuple[AlertView, ...]:
+    async def diagnose(self, situation: Situation, *, has_output: bool = False) -> tuple[AlertView, ...]:
         """Return one diagnosed alert for each firing incident, by impact, and then the resolved ones as they are."""
         projects = situation.projects
         visible = [one for one in situation.alerts if not projects or not one.projects.isdisjoint(projects)]
@@ -109,8 +102,6 @@ class Diagnoser:
 
         firing = [_completed(alert, by_alert.get(alert.id), found) for alert in firing]
         firing = [self._with_recovery(alert, situation.now_ms) for alert in firing]
-        if uses_model:
-            firing = [self._summarizer.with_summary(alert) for alert in firing]
         if not projects:
             self.history.note(firing)
         if not has_output:

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from node.core.wakeup import Wakeup
 from orca.atomic_files import replace_file
-from orca.model.alert import AlertState, AlertView, CauseKind, SummaryAuthor
+from orca.model.alert import AlertState, AlertView, CauseKind
 from orca.model.ids import ProjectName
 
 FILE_NAME: Final = "diagnoses.json"
@@ -75,6 +75,7 @@ def with_kept_diagnosis(alert: AlertView, kept: Sequence[AlertView]) -> AlertVie
     return replace(
         alert,
         summary=replace(best.summary, is_pending=False),
+        prose=best.prose,
         causes=best.causes,
         evidence=best.evidence,
         root_service=best.root_service,
@@ -90,7 +91,7 @@ def with_kept_diagnosis(alert: AlertView, kept: Sequence[AlertView]) -> AlertVie
 
 def _worth(alert: AlertView) -> tuple[int, ...]:
     is_known = any(one.kind is not CauseKind.OTHER for one in alert.causes[:1])
-    is_written = alert.summary is not None and alert.summary.by is SummaryAuthor.MODEL
+    is_written = alert.prose is not None and bool(alert.prose.text)
     size = len(alert.affected) + len(alert.stands_for)
     has_all_logs = not any(item.is_gap for item in alert.evidence)
     return is_known, bool(alert.root_node), size, not alert.is_recovering, has_all_logs, len(alert.evidence), is_written

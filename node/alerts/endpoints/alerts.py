@@ -59,15 +59,16 @@ class AlertEndpoints:
 
     async def _list(self, call: Call[AlertsQuery, NoBody]) -> AlertsReply:
         if call.query.kept:
-            kept = self.queries.diagnoser.history.visible_to(call.caller.visible_projects)
+            kept = self.queries.kept_here(call.caller)
             return AlertsReply(observation=self.reader.observation(), alerts=kept)
         found = await self.queries.alerts(call.caller, call.query.service)
+        firing = [one for one in found.alerts if one.state is AlertState.FIRING]
+        alerts = await self.queries.with_summaries(call.caller, firing)
         if call.query.resolved:
-            alerts = await self.queries.with_kept_diagnoses(call.caller, found.alerts)
-            brief = tuple(msgspec.structs.replace(one, output=(), ranking=None) for one in alerts)
-            return msgspec.structs.replace(found, alerts=brief)
-        firing = tuple(one for one in found.alerts if one.state is AlertState.FIRING)
-        return msgspec.structs.replace(found, alerts=firing)
+            resolved = [one for one in found.alerts if one.state is AlertState.RESOLVED]
+            resolved_with_diagnoses = await self.queries.with_kept_diagnoses(call.caller, resolved)
+            alerts += tuple(msgspec.structs.replace(one, output=(), ranking=None) for one in resolved_with_diagnoses)
+        return msgspec.structs.replace(found, alerts=alerts)
 
     @_route(
         "GET",

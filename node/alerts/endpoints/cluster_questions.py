@@ -22,7 +22,7 @@ from node.alerts.ask.subjects import KnownNames
 from node.alerts.ask.topics import HISTORY, Topic
 from node.alerts.diagnosis.collector import READ_S
 from node.alerts.diagnosis.log_analysis import ERROR_WEIGHT, LINES_MAX, informative_lines
-from node.alerts.local_model.background import Model
+from node.alerts.local_model.driver import LocalModel
 from node.alerts.on_demand_evaluation import AlertQueries
 from node.alerts.service_interfaces import ServiceReads
 from node.api.caller import Caller
@@ -54,7 +54,7 @@ from orca.model.timeseries import SeriesView
 
 POINTS: Final = 60
 MODEL_TIMEOUT_S: Final = 150.0
-"""On two busy cores, the model may first have to load, finish an account and read the examples."""
+"""On two busy cores, the model may first have to load, finish a summary and read the examples."""
 SOURCE_TIMEOUT_S: Final = 15.0
 HISTORIES_MAX: Final = 30
 LOG_TAIL: Final = 100
@@ -80,7 +80,7 @@ class AskEndpoints:
     quorum: Quorum
     membership: Membership
     replicas: ClusterReplicas
-    model: Model
+    model: LocalModel
     routes: RouteReader
 
     @route(
@@ -176,7 +176,7 @@ class AskEndpoints:
     async def _summarize(self, call: Call[Any, Any], period: Period | None, page: EventsReply) -> AlertDigest:
         if period is not None:
             page = await self.queries.extend_history(call.caller, page, period.since_ms)
-        evaluated = await self.queries.evaluate(call.caller, page, uses_model=False)
+        evaluated = await self.queries.evaluate(call.caller, page)
         alerts = evaluated.alerts
         if period is not None:
             alerts = await self.queries.with_kept_diagnoses(call.caller, alerts)

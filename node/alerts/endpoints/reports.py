@@ -1,26 +1,22 @@
-"""The incident report of an alert, and a model's account of it."""
+"""The incident report of an alert, and a model's summary of it."""
 
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
-from typing import Final
 
 import msgspec
 import trio
 
 from node.alerts.alert_details import AlertDetails
-from node.alerts.summaries.fact_check import SENTENCES_MAX
+from node.api.caller import Caller
 from node.api.permissions import VIEWER, Permission, Scope
-from node.api.query_param_types import AlertReportQuery
+from node.api.query_param_types import AlertCausesQuery, AlertReportQuery
 from node.api.routing import Call, NoBody, route
 from node.api.streaming_responses import KEEP_ALIVE_S, NDJSON, lines_response
-from orca.errors import ForbiddenError, NotFoundError
+from orca.errors import ForbiddenError, NotFoundError, OrcaError
 from orca.http import StreamResponse
 from orca.model.alert import AlertProse
 from orca.model.incident_report import AccountUpdate, IncidentReport
-
-UPDATES_MAX: Final = SENTENCES_MAX + 3
-"""The report, the selected lines, each sentence, and the end."""
 
 
 @dataclass(frozen=True)
@@ -44,34 +40,39 @@ class ReportEndpoints:
         "GET",
         "/v1/alerts/account",
         Permission(VIEWER, Scope.SPECS),
-        summary="Stream an alert's incident report, then a model's account whenever it grows; skip empty lines",
+        summary="Stream an alert's incident report, then a model's summary once it is written; skip empty lines",
         tag="alerts",
         reply=AccountUpdate,
         reply_media=NDJSON,
         errors=(NotFoundError, ForbiddenError),
     )
     async def stream_account(self, call: Call[AlertReportQuery, NoBody]) -> StreamResponse:
-        # The account must not repeat a line that the model has already added to the headline.
-        report = await self.details.report(call.caller, call.query.alert, uses_model=True)
-        return lines_response(self._updates(report))
+        report = await self.details.report(call.caller, call.query.alert)
+        return lines_response(self._updates(call.caller, report))
 
     @asynccontextmanager
-    async def _updates(self, report: IncidentReport) -> AsyncGenerator[AsyncIterator[bytes], None]:
-        accounts = self.details.accounts
-        # The channel holds every update, so the model never waits for the client.
-        send, receive = trio.open_memory_channel[AccountUpdate](UPDATES_MAX)
+    async def _updates(self, caller: Caller, report: IncidentReport) -> AsyncGenerator[AsyncIterator[bytes], None]:
+        send, receive = trio.open_memory_channel[AccountUpdate](2)
 
         async def write() -> None:
             with send:
-                model = accounts.model
+                model = self.details.queries.summarizer.model
                 send.send_nowait(AccountUpdate(report=report, account=AlertProse(model=model) if model else None))
-                account = await accounts.write(report, lambda one: send.send_nowait(AccountUpdate(account=one)))
-                send.send_nowait(AccountUpdate(account=account, is_complete=True))
+                prose = await self._summary(caller, report.alert, model) if model else None
+                send.send_nowait(AccountUpdate(account=prose, is_complete=True))
 
         async with trio.open_nursery() as nursery:
             nursery.start_soon(write)
             yield _Lines(receive)
             nursery.cancel_scope.cancel()
+
+    async def _summary(self, caller: Caller, alert: str, model: str) -> AlertProse:
+        """The response has begun, so a failure can only be a note in it."""
+        try:
+            reply = await self.details.causes(caller, AlertCausesQuery(alert=alert, prose=True))
+        except OrcaError as error:
+            return AlertProse(model=model, note=error.message)
+        return reply.alert.prose or AlertProse(model=model, note="the model is busy with other alerts")
 
 
 class _Lines(AsyncIterator[bytes]):

@@ -1,15 +1,14 @@
-"""The node's language model: llama.cpp compares two labels, or completes a prompt within a grammar.
+"""The node's language model: llama.cpp completes a prompt, or responds in a chat, within a grammar (`grammar.py`).
 
-Small models write fluent text that is often false, so every request limits the response, with labels or with a
-grammar (`grammar.py`). Decoding is greedy, so the same request gives the same response. Prompts are plain text with
-examples, which works with any model and leaves no chat markup for a log line to imitate.
+Decoding is greedy, so the same request gives the same response. The text of a request is never parsed for special
+tokens, so a log line cannot imitate chat markup.
 
 **Process.** llama.cpp runs in a child process (`worker_process.py`, `llama_cpp_engine.py`), because a corrupt file, an
 unsupported CPU instruction or a lack of memory kills the process. The first request starts it, and it stops after
 `idle_s` without one. It has a low priority and a memory limit, is the OOM killer's first choice, and exits with the
 node. The node itself never imports llama.cpp.
 
-**Prefix cache.** Most of a prompt is instructions and examples that never change. Their evaluated state is stored on
+**Prefix cache.** Most of the prompt of `orca ask` is examples that never change. Their evaluated state is stored on
 disk (`PrefixCache`), so a request costs only its own tokens, even after the process has stopped.
 
 **Requests** (`driver.py`) run one at a time, each with a deadline. A few may queue; more are rejected immediately.

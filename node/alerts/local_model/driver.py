@@ -6,7 +6,7 @@ import re
 import signal
 import sys
 from collections import Counter
-from collections.abc import AsyncGenerator, Callable, Sequence
+from collections.abc import AsyncGenerator, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Final
@@ -48,17 +48,11 @@ _log = structlog.get_logger("orca.llama")
 class _PendingRequest:
     """A request waiting for its response."""
 
-    def __init__(self, request: Completion, on_line: Callable[[str], None] | None) -> None:
+    def __init__(self, request: Completion) -> None:
         self.request = request
-        self._on_line = on_line
         self.answer: Answer | None = None
         self.is_wanted = True
         self._done = trio.Event()
-
-    def add_line(self, line: str) -> None:
-        """Pass a generated line to the caller, if it is still waiting."""
-        if self.is_wanted and self._on_line is not None:
-            self._on_line(line)
 
     def complete(self, answer: Answer) -> None:
         """Store the response and wake the caller."""
@@ -147,7 +141,7 @@ class LocalModel:
     async def _run_test(self, wait_s: float) -> str:
         """Queue a test unless one is pending, and return what has kept it from passing. It continues after `wait_s`."""
         if self._test is None or self._test.answer is not None:
-            self._test = _PendingRequest(TEST, None)
+            self._test = _PendingRequest(TEST)
             try:
                 self._send.send_nowait(self._test)
             except trio.WouldBlock:
@@ -156,15 +150,10 @@ class LocalModel:
             return (await self._test.wait()).problem
         return "the test is still running"
 
-    async def complete(
-        self, request: Completion, timeout_s: float, on_line: Callable[[str], None] | None = None
-    ) -> Answer:
-        """Return the response within `timeout_s`. Raises NotAvailableError, promptly if the model is unavailable.
-
-        `on_line` receives each line of a streamed request as soon as it is generated.
-        """
+    async def complete(self, request: Completion, timeout_s: float) -> Answer:
+        """Return the response within `timeout_s`. Raises NotAvailableError, promptly if the model is unavailable."""
         try:
-            answer = await self._ask(_PendingRequest(request, on_line), timeout_s)
+            answer = await self._ask(_PendingRequest(request), timeout_s)
         except NotAvailableError:
             self.counts["unanswered",] += 1
             raise
@@ -237,8 +226,8 @@ class LocalModel:
     async def _answer(self, talk: "_WorkerConnection", asked: _PendingRequest) -> None:
         if not asked.is_wanted:
             return
-        answer = await talk.ask(msgspec.json.encode(asked.request), self._hung_after_s, asked.add_line)
-        if answer.text or answer.log_odds:
+        answer = await talk.ask(msgspec.json.encode(asked.request), self._hung_after_s)
+        if answer.text:
             self._fault = ""
         elif asked is self._test:
             # Another request may be at fault itself, but every working model can respond to this one.
@@ -298,17 +287,14 @@ class _WorkerConnection:
         self._stdin, self._stdout = process.stdin, process.stdout
         self._received = b""
 
-    async def ask(self, line: bytes, within_s: float, on_line: Callable[[str], None] | None = None) -> Answer:
+    async def ask(self, line: bytes, within_s: float) -> Answer:
         """Send `line` and return the response. Raises NotAvailableError on exit, invalid output or timeout."""
         with trio.move_on_after(max(0.0, within_s)):
             try:
                 await self._stdin.send_all(line + b"\n")
-                while (answer := await self._receive()).is_partial:
-                    if on_line is not None:
-                        on_line(answer.text)
+                return await self._receive()
             except (trio.BrokenResourceError, trio.ClosedResourceError):
                 raise NotAvailableError(await self._exit_reason()) from None
-            return answer
         raise NotAvailableError("the model timed out, and its process was killed")
 
     async def _receive(self) -> Answer:

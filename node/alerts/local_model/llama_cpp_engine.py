@@ -4,7 +4,7 @@ import contextlib
 import ctypes
 import hashlib
 import shutil
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final
 
@@ -19,8 +19,10 @@ _SEVERE: Final = 4  # GGML_LOG_LEVEL_ERROR
 _CANDIDATE: Final = np.dtype([("id", np.int32), ("logit", np.float32), ("p", np.float32)])
 _SHORTLIST: Final = 16
 """Checking a token against a grammar is slow, so the likeliest ones are tried before the whole vocabulary."""
-FILES_MAX: Final = 5
-"""One for each of the four prompts, and the one that is being written."""
+FILES_MAX: Final = 2
+"""One for the examples of `orca ask`, and the one that is being written."""
+_SLOT: Final = "\x01"
+"""Stands for a message while the chat template is applied."""
 FREE_BYTES_MIN: Final = 2 << 30
 """Nothing is stored on a disk with less space, since a file takes up to 150 MB."""
 
@@ -82,8 +84,6 @@ class Engine:
         self._cache = PrefixCache(Path(cache_dir), Path(path), llama_cpp.__version__) if cache_dir else None
         self._prefix: list[int] = []
         """The tokens at the start of the context."""
-        self._rated: list[int] = []
-        """The tokens that follow them, if the last request was a rating."""
         self._evaluated = 0
 
     def _listen(self, level: int, text: bytes, _: object) -> None:
@@ -97,46 +97,49 @@ class Engine:
         """Set the number of threads for later requests."""
         self._api.llama_set_n_threads(self._context, threads, threads)
 
-    def complete(self, request: Completion, on_line: Callable[[str], None]) -> Answer:
-        """Generate the likeliest text that the grammar allows, or compare the labels. Raises NotAvailableError."""
+    def complete(self, request: Completion) -> Answer:
+        """Generate the likeliest text that the grammar allows. Raises NotAvailableError."""
         self._evaluated = 0
-        prefix, prompt = self._tokenize(request.prefix, is_first=True), self._tokenize(request.prompt, is_first=False)
+        if request.is_chat:
+            prefix, prompt = [], self._chat_tokens(request.prefix, request.prompt)
+        else:
+            prefix, prompt = self._tokenize(request.prefix, is_first=True), self._tokenize(request.prompt)
         if not prompt or len(prefix) + len(prompt) + request.tokens_max > CONTEXT_TOKENS:
             raise NotAvailableError("the prompt does not fit the model's context")
-        if request.labels is not None:
-            return Answer(log_odds=self._log_odds(prefix, request, request.labels), tokens=self._evaluated)
+
         grammar = self._api.llama_sampler_init_grammar(self._vocabulary, request.grammar.encode(), b"root")
         if not grammar:
             raise NotAvailableError(f"invalid grammar: {self._reason()}")
         try:
             self._start_with(prefix, request.prefix)
             self._decode(prompt)
-            text = self._generate(grammar, request.tokens_max, on_line if request.is_streamed else None)
+            text = self._generate(grammar, request.tokens_max)
         finally:
             self._api.llama_sampler_free(grammar)
         return Answer(text=text, tokens=self._evaluated)
 
-    def _log_odds(self, prefix: list[int], request: Completion, labels: tuple[str, str]) -> float:
-        """Compare the first tokens in which the two continuations differ."""
-        first, second = (self._tokenize(request.prompt + one, is_first=False) for one in labels)
-        shared = next((at for at, (a, b) in enumerate(zip(first, second, strict=False)) if a != b), 0)
-        if not shared:
-            raise NotAvailableError("the model cannot tell the labels apart")
+    def _chat_tokens(self, instructions: str, message: str) -> list[int]:
+        """Return the start of a chat in the model's own format, or in ChatML if llama.cpp does not know that."""
+        roles = (self._api.llama_chat_message(role, _SLOT.encode()) for role in (b"system", b"user"))
+        messages, room = (self._api.llama_chat_message * 2)(*roles), ctypes.create_string_buffer(4096)
+        for template in (self._api.llama_model_chat_template(self._model, None), b"chatml"):
+            size = self._api.llama_chat_apply_template(template, messages, len(messages), True, room, len(room))
+            parts = room.raw[: max(0, size)].decode(errors="replace").split(_SLOT)
+            if len(parts) == len(messages) + 1:
+                break
 
-        # The ratings of changes all begin with the same error, which is then evaluated only once.
-        kept = _common_length(self._rated, first[: shared - 1]) if prefix == self._prefix else 0
-        self._rated = []
-        if not (kept and self._api.llama_memory_seq_rm(self._memory, 0, len(prefix) + kept, -1)):
-            kept = 0
-            self._start_with(prefix, request.prefix)
-        self._decode(first[kept:shared])
-        self._rated = first[:shared]
+        # Only the template may have special tokens. Otherwise a log line could end the user's message.
+        opening, middle, closing = parts
+        return [
+            *self._tokenize(opening, is_first=True, is_template=True),
+            *self._tokenize(instructions),
+            *self._tokenize(middle, is_template=True),
+            *self._tokenize(message),
+            *self._tokenize(closing, is_template=True),
+        ]
 
-        logits = self._api.llama_get_logits_ith(self._context, -1)
-        return float(logits[first[shared]] - logits[second[shared]])
-
-    def _generate(self, grammar: Any, tokens_max: int, on_line: Callable[[str], None] | None) -> str:
-        text, piece, sent = b"", ctypes.create_string_buffer(256), 0
+    def _generate(self, grammar: Any, tokens_max: int) -> str:
+        text, piece = b"", ctypes.create_string_buffer(256)
         for _ in range(tokens_max):
             token = self._best_token(grammar)
             if token is None:
@@ -146,9 +149,6 @@ class Engine:
             self._api.llama_sampler_accept(grammar, token)
             size = self._api.llama_token_to_piece(self._vocabulary, token, piece, len(piece), 0, False)
             text += piece.raw[: max(0, size)]
-            while on_line is not None and (end := text.find(b"\n", sent) + 1):
-                on_line(text[sent:end].decode(errors="replace"))
-                sent = end
             self._decode([token])
         return ""
 
@@ -169,12 +169,11 @@ class Engine:
 
     def _start_with(self, tokens: list[int], text: str) -> None:
         """Make the context hold exactly the prefix: from the last request, from the cache, or by evaluating it."""
-        self._rated = []
         if tokens == self._prefix and self._api.llama_memory_seq_rm(self._memory, 0, len(tokens), -1):
             return
         self._prefix = []
         self._api.llama_memory_clear(self._memory, False)
-        restored = self._restore(tokens, text)
+        restored = self._restore(tokens, text) if tokens else 0
         if not restored:
             self._api.llama_memory_clear(self._memory, False)
         # Store after each batch: on a saturated host the process may be killed as hung before the last one.
@@ -203,11 +202,11 @@ class Engine:
                 partial.replace(file)
             partial.unlink(missing_ok=True)
 
-    def _tokenize(self, text: str, *, is_first: bool) -> list[int]:
-        """Tokenize `text` as plain data, without parsing special tokens."""
+    def _tokenize(self, text: str, *, is_first: bool = False, is_template: bool = False) -> list[int]:
+        """Tokenize `text`. Special tokens are parsed only if it `is_template`."""
         raw = text.encode()
         room = (self._api.llama_token * (len(raw) + 8))()
-        count = self._api.llama_tokenize(self._vocabulary, raw, len(raw), room, len(room), is_first, False)
+        count = self._api.llama_tokenize(self._vocabulary, raw, len(raw), room, len(room), is_first, is_template)
         return list(room[: max(0, count)])
 
     def _decode(self, tokens: Sequence[int]) -> None:
@@ -218,8 +217,3 @@ class Engine:
             if self._api.llama_decode(self._context, self._api.llama_batch_get_one(array, len(piece))):
                 raise NotAvailableError(f"the model failed to decode the input: {self._reason()}")
         self._evaluated += len(tokens)
-
-
-def _common_length(first: Sequence[int], second: Sequence[int]) -> int:
-    length = min(len(first), len(second))
-    return next((at for at in range(length) if first[at] != second[at]), length)

@@ -21,16 +21,15 @@ class LoadRequest(msgspec.Struct, frozen=True, kw_only=True):
 class Completion(msgspec.Struct, frozen=True, kw_only=True):
     """A request to continue `prefix + prompt` with text that matches the GBNF `grammar`.
 
-    `prefix` is the part that many requests share. With `labels`, nothing is generated: the response only compares
-    these two continuations. With `is_streamed`, each generated line is also sent as a partial answer.
+    `prefix` is the part that many requests share. With `is_chat`, it is the system message of a chat, `prompt` is the
+    user's message, and the model responds to that.
     """
 
     prefix: str
     prompt: str
     grammar: str = ""
     tokens_max: int = 0
-    labels: tuple[str, str] | None = None
-    is_streamed: bool = False
+    is_chat: bool = False
 
 
 class Answer(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -38,11 +37,7 @@ class Answer(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     text: str = ""
     problem: str = ""
-    log_odds: float = 0.0
-    """Of the request's first label against its second."""
     tokens: int = 0
     """The number of tokens evaluated, without those that were cached."""
-    is_partial: bool = False
-    """`text` is one line, and the final answer is still to come."""
     is_short_of_memory: bool = False
     """The `problem` is that the host has too little free memory now, so the model was not tried."""

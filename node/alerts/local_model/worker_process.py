@@ -46,7 +46,7 @@ def main() -> None:
         request = msgspec.json.decode(lines.get(), type=Completion)
         try:
             engine.use_threads(_idle_cores(opening.threads))
-            answer = engine.complete(request, lambda line: _respond(Answer(text=line, is_partial=True)))
+            answer = engine.complete(request)
         except (NotAvailableError, MemoryError) as error:
             answer = Answer(problem=_describe_error(error))
         _respond(answer)

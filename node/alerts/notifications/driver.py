@@ -142,8 +142,8 @@ class NotifierHost(Protocol):
         """Return one diagnosed alert per incident, safe to send outside the cluster. Does not wait for a model."""
         ...
 
-    async def examine(self, alert: str) -> AlertView:
-        """Return the alert with the models' summaries, safe to send outside the cluster. Takes seconds."""
+    async def examine(self, alert: str, channel: ChannelRecord) -> AlertView | None:
+        """Wait for the alert's summary, safe to send outside the cluster. Return None if `channel` gets none."""
         ...
 
     def record(self, kind: EventKind, message: str, severity: Severity) -> None:
@@ -361,7 +361,7 @@ class Notifier:
         wake: Wakeup,
     ) -> None:
         await self._deliver(channel, notices, more, pace, wake)
-        if not pace.failures and await self._follow_ups.diagnose(channel.name, notices):
+        if not pace.failures and await self._follow_ups.diagnose(channel, notices):
             wake.notify()
 
     async def _deliver(

@@ -142,10 +142,12 @@ def _manual(notices: Sequence[Notification]) -> list[str]:
 
 
 def _follow_up(view: AlertView) -> str:
-    """Format an update: a newly known cause, or what the models added."""
-    lines = [f"Update on {view.id}:", *describe(view)]
+    """Format an update: a newly known cause, or the model's summary."""
+    lines = [f"Update on {view.id}:"]
     if view.prose is not None and view.prose.text:
-        lines.append(f"Summary by model {view.prose.model}, from the same evidence: {view.prose.text}")
+        lines += [view.headline_with_impact, f"{view.prose.label}: {view.prose.text}"]
+    else:
+        lines += describe(view)
     return "\n".join(lines)
 
 

@@ -1,16 +1,13 @@
-"""The text about an incident: the rules' summary, which is the headline, and a model's account below it.
+"""The text about an incident: the rules' finding, which is the headline, and a model's summary below it.
 
-**Summary** (`brief.py`). The diagnosis is reduced to a symptom, a cause, the decisive log message, advice and a
-command. Where rules do not recognize a failure, the node's model rates each log line, and the most serious one is
-quoted after them (`summarizer.py`, `decisive_line.py`). So is the change that fits the error, where the rules cannot
-decide (`decisive_change.py`). The model writes no word of a summary.
+**Finding** (`brief.py`). The diagnosis is reduced to a symptom, a cause, the decisive log message, advice and a
+command. No model has a say in it. The API calls it `summary`.
 
-**Account** (`accounts.py`). A model adds to the headline from the incident report (`node.alerts.report`), in two steps.
-First it selects log lines that the headline lacks (`line_selection.py`), and those are shown verbatim. Then it writes
-at most two cited sentences from those lines, the changes and the impact (`account_prompt.py`). A sentence is shown once
-it has passed `fact_check.py`. It can still be false, so an account is labelled, and no action depends on it. The model
-is the node's own (`local_writer.py`), or one behind an OpenAI-compatible endpoint (`driver.py`).
+**Summary** (`summarizer.py`). A model gets the finding with a part of the incident report (`node.alerts.report`), and
+says what the error means and how it can arise (`prompt.py`). A sentence is shown once it has passed `fact_check.py`.
+It can still be false, so it is labelled, and no action depends on it. The model is the node's own (`local_writer.py`),
+or one behind an OpenAI-compatible endpoint (`driver.py`). The API calls this text `prose` or `account`.
 
-Without `[ai.summary] url` no data leaves the node. A node that cannot decrypt all secrets of the incident's projects
+Without `[ai.summary] url` no data leaves the cluster. A node that cannot decrypt all secrets of the incident's projects
 sends an endpoint nothing, because it could not redact the report.
 """

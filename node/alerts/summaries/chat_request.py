@@ -7,7 +7,7 @@ from typing import Final
 
 import msgspec
 
-from node.alerts.summaries.account_prompt import Prompt
+from node.alerts.summaries.prompt import INSTRUCTIONS, Prompt
 from orca.errors import UNREADABLE, PeerProtocolError
 
 TOKENS_MAX: Final = 400
@@ -62,12 +62,8 @@ class _Reply(msgspec.Struct, frozen=True, kw_only=True):
 
 def request_of(prompt: Prompt, model: str) -> Request:
     """Return the request that puts `prompt` to `model`."""
-    messages = [Message(role="system", content=prompt.instructions)]
-    for question, response in prompt.examples:
-        messages.append(Message(role="user", content=question))
-        messages.append(Message(role="assistant", content=response))
-    messages.append(Message(role="user", content=prompt.question))
-    return Request(model=model, messages=tuple(messages), grammar=prompt.grammar)
+    messages = (Message(role="system", content=INSTRUCTIONS), Message(role="user", content=prompt.text))
+    return Request(model=model, messages=messages, grammar=prompt.grammar)
 
 
 def without_parameters(request: Request, rejected: Collection[Parameter]) -> Request:
@@ -83,8 +79,8 @@ def without_parameters(request: Request, rejected: Collection[Parameter]) -> Req
         limit = msgspec.UNSET if Parameter.MAX_COMPLETION_TOKENS in rejected else REASONING_TOKENS_MAX
         request = replace(request, max_tokens=msgspec.UNSET, max_completion_tokens=limit)
     if Parameter.SYSTEM_ROLE in rejected:
-        system, first, *rest = request.messages
-        request = replace(request, messages=(replace(first, content=f"{system.content}\n\n{first.content}"), *rest))
+        system, user = request.messages
+        request = replace(request, messages=(replace(user, content=f"{system.content}\n\n{user.content}"),))
     return request
 
 

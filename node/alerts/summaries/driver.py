@@ -1,14 +1,13 @@
-"""Let a model behind an OpenAI-compatible endpoint select log lines and write an account."""
+"""Let a model behind an OpenAI-compatible endpoint write a summary."""
 
 import ssl
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from typing import Final
 from urllib.parse import urlsplit
 
 import msgspec
 import trio
 
-from node.alerts.summaries.account_prompt import Prompt, selection_prompt
 from node.alerts.summaries.chat_request import (
     Parameter,
     Request,
@@ -18,13 +17,12 @@ from node.alerts.summaries.chat_request import (
     without_parameters,
 )
 from node.alerts.summaries.endpoint_error import error_message
-from node.alerts.summaries.line_selection import cited_in
+from node.alerts.summaries.prompt import Prompt
 from orca.client.stream_parser import SseParser
 from orca.client.tls import tls_connector
 from orca.config import SummarySection
 from orca.errors import NotAvailableError, PeerProtocolError
 from orca.http import Connect, HttpClient, HttpStream, tcp_connector
-from orca.model.incident_evidence import ReportItem
 from orca.version import VERSION
 
 BODY_BYTES_MAX: Final = 256 * 1024
@@ -35,10 +33,8 @@ _NOT_ABOUT_PARAMETERS: Final = frozenset({401, 403, 429})
 
 
 class EndpointWriter:
-    """Implements `accounts.Writer` for `[ai.summary]`."""
+    """Implements `summarizer.Writer` for `[ai.summary]`."""
 
-    candidates_max = 30
-    evidence_characters_max = 5000
     is_external = True
 
     def __init__(self, config: SummarySection) -> None:
@@ -50,26 +46,17 @@ class EndpointWriter:
         """The model's name at the endpoint."""
         return self._config.model
 
-    async def select(self, headline: str, candidates: Sequence[ReportItem]) -> list[ReportItem]:
-        """Return the lines that the model lists, in its order. Raises OrcaError."""
+    async def write(self, prompt: Prompt) -> str:
+        """Return the model's response. Raises OrcaError."""
         chunks: list[str] = []
-        await self.write(selection_prompt(headline, candidates), chunks.append)
-        return cited_in("".join(chunks), candidates)
-
-    async def choose(self, failure: str, changes: Sequence[ReportItem]) -> list[ReportItem]:
-        """Return all `changes`, because a large model chooses among them while it writes."""
-        del failure
-        return list(changes)
-
-    async def write(self, prompt: Prompt, on_text: Callable[[str], None]) -> None:
-        """Pass the generated text to `on_text` in chunks. Raises OrcaError."""
         try:
             with trio.fail_after(self._config.timeout_s):
-                await self._ask(request_of(prompt, self.name), on_text)
+                await self._ask(request_of(prompt, self.name), chunks.append)
         except trio.TooSlowError as error:
             raise NotAvailableError(f"no complete response within {self._config.timeout_s:g}s") from error
         except (OSError, trio.BrokenResourceError) as error:
             raise NotAvailableError(f"cannot reach the endpoint: {error}") from error
+        return "".join(chunks)
 
     async def _ask(self, request: Request, on_text: Callable[[str], None]) -> None:
         """Send the request, and again without each parameter that the model rejects."""
@@ -146,8 +133,9 @@ async def _read_events(response: HttpStream, key: str, on_text: Callable[[str], 
 
 
 def _pass_on(text: str, finish_reason: str | None, on_text: Callable[[str], None]) -> None:
-    """End the last line only if the model finished it."""
-    is_cut_off = finish_reason in {"length", "content_filter"}
-    on_text(text if finish_reason is None or is_cut_off else f"{text}\n")
+    """A response that was cut off could say the opposite of the whole one, so none of it is used."""
     if finish_reason == "length":
         raise PeerProtocolError("the model reached the token limit; use one that writes or reasons less")
+    if finish_reason == "content_filter":
+        raise PeerProtocolError("the endpoint's content filter stopped the response")
+    on_text(text)

@@ -1,111 +1,164 @@
-"""Add the log line and the change that the local model chose to an alert's template summary."""
+"""Have a model write the summaries of alerts in the background, and keep them."""
 
-from collections.abc import Hashable, Sequence
-from dataclasses import dataclass, field
-from typing import Final
+import math
+from collections.abc import Awaitable, Callable, Collection, Hashable, Iterable
+from dataclasses import dataclass
+from typing import Final, Protocol, TypeVar
 
+import trio
 from msgspec.structs import replace
 
-from node.alerts.local_model.background import BackgroundCompletions
-from node.alerts.local_model.messages import Completion
-from node.alerts.summaries.brief import without_marks
-from node.alerts.summaries.decisive_change import candidate_changes, change_requests, decisive_change
-from node.alerts.summaries.decisive_line import (
-    REFERENCE_LINE,
-    candidate_lines,
-    decisive_line,
-    rating_request,
-    with_line,
-)
-from orca.model.alert import AlertSummary, AlertView, SummaryAuthor
-from orca.model.ids import display_name
+from node.alerts.log_message import stable_text
+from node.alerts.summaries.fact_check import checked_summary
+from node.alerts.summaries.prompt import Prompt, summary_prompt
+from node.core.wakeup import Wakeup
+from orca.errors import OrcaError
+from orca.model.alert import AlertProse, AlertView
+from orca.model.ids import ProjectName
+from orca.model.incident_evidence import ChangeSupport, CitedSentence
+from orca.model.incident_report import IncidentReport
 
-ALERTS_MAX: Final = 256
-REQUESTS_MAX: Final = 32
-"""For one occurrence of an alert, so that a log whose words keep changing cannot keep the model running."""
+KEPT_MAX: Final = 256
+QUEUED_MAX: Final = 16
+WRITES_MAX: Final = 5
+"""For one occurrence of an alert, so that an error whose words keep changing cannot keep the model running."""
+RETRY_S: Final = 60.0
+_Value = TypeVar("_Value")
+
+ReadIncident = Callable[[str, Collection[ProjectName]], Awaitable[tuple[AlertView, IncidentReport]]]
+"""Returns the alert with an ID and its report, as seen from some projects or from all. Raises OrcaError."""
 
 
-@dataclass
-class _Progress:
-    """The model's work on one alert."""
+class Writer(Protocol):
+    """A model that writes summaries: the node's own, or one behind an endpoint."""
 
-    asked: set[Completion] = field(default_factory=set)
-    ratings: dict[Completion, float] = field(default_factory=dict)
-    model: str = ""
-    has_shown_line: bool = False
+    is_external: bool
+
+    @property
+    def name(self) -> str:
+        """The model's name, or an empty string if there is none."""
+        ...
+
+    async def write(self, prompt: Prompt) -> str:
+        """Return the model's response. Raises OrcaError."""
+        ...
+
+
+async def write_summary(writer: Writer, report: IncidentReport) -> AlertProse:
+    """Return the summary of an incident, or a note that says why there is none. Raises OrcaError."""
+    if writer.is_external and not report.is_fully_redacted:
+        note = "this node cannot remove the project's secrets, so it sent nothing to the endpoint"
+        return AlertProse(model=writer.name, note=note)
+
+    prompt = summary_prompt(report)
+    text = checked_summary(await writer.write(prompt), prompt.evidence)
+    if not text:
+        return AlertProse(model=writer.name, note="the model wrote nothing that the evidence supports")
+    return AlertProse(model=writer.name, text=text, sentences=(CitedSentence(text=text, evidence=()),))
+
+
+def _finding_of(alert: AlertView) -> Hashable:
+    """Return what a summary explains. It leaves out the numbers, which differ at every reading of a live incident.
+
+    It includes the projects, so that a caller never gets a summary of more than it may see.
+    """
+    cause = stable_text(alert.causes[0].cause) if alert.causes else ""
+    changes = frozenset(change.text for change in alert.changes if change.support is not ChangeSupport.UNRELATED)
+    return alert.id, alert.projects, cause, stable_text(alert.failure), changes
+
+
+@dataclass(frozen=True)
+class _Result:
+    prose: AlertProse
+    expires_at: float = math.inf
 
 
 class Summarizer:
-    """Never waits for the model: a summary is pending until a later call finds the model's results."""
+    """Writes one summary at a time while `run` is running. Without a `writer`, alerts have none."""
 
-    def __init__(self, completions: BackgroundCompletions) -> None:
-        self._completions = completions
-        self._progress: dict[Hashable, _Progress] = {}
+    def __init__(self, writer: Writer | None) -> None:
+        self._writer = writer
+        self._results: dict[Hashable, _Result] = {}
+        self._queue: dict[Hashable, tuple[str, Collection[ProjectName]]] = {}
+        self._writes: dict[Hashable, int] = {}
+        self._changed = Wakeup()
+
+    @property
+    def model(self) -> str:
+        """The name of the model that writes summaries, or an empty string."""
+        return "" if self._writer is None else self._writer.name
+
+    def needs_summary(self, alert: AlertView) -> bool:
+        """Return whether a diagnosed alert has no summary, and none is being written."""
+        is_known = alert.prose is not None or self._prose(alert) is not None or _finding_of(alert) in self._queue
+        return alert.summary is not None and not is_known and bool(self.model)
+
+    def adopt(self, alerts: Iterable[AlertView]) -> None:
+        """Keep the summaries that other nodes have written."""
+        for alert in alerts:
+            if alert.prose is not None and alert.prose.text:
+                _remember(self._results, _finding_of(alert), _Result(alert.prose))
+
+    def request(self, alert: AlertView, projects: Collection[ProjectName]) -> None:
+        """Queue the summary of an alert that was diagnosed for `projects`, if it needs one and the queue has room."""
+        if self.needs_summary(alert) and len(self._queue) < QUEUED_MAX:
+            self._queue[_finding_of(alert)] = (alert.id, projects)
+            self._changed.notify()
 
     def with_summary(self, alert: AlertView) -> AlertView:
-        """Add the summary and its advice. The causes and changes, from which remedies follow, stay as they are."""
-        summary = self.summary(alert)
-        steps = (_next_step(alert, change) for change in candidate_changes(alert))
-        return replace(alert, summary=summary, next_step=next(filter(summary.text.endswith, steps), alert.next_step))
+        """Add the summary to an alert, or mark that it is pending. This never waits for the model."""
+        if alert.summary is None or alert.prose is not None:
+            return alert
+        if _finding_of(alert) in self._queue:
+            return replace(alert, summary=replace(alert.summary, is_pending=True))
+        return replace(alert, prose=self._prose(alert))
 
-    def summary(self, alert: AlertView) -> AlertSummary:
-        """Return the summary of a diagnosed `alert`, which has its template in `summary` and its log lines in `output`.
+    async def wait_for(self, alert: AlertView) -> None:
+        """Wait while the summary of `alert` is pending."""
+        while _finding_of(alert) in self._queue:
+            await self._changed.wait(self._changed.count)
 
-        Only ratings are cached, so the text reveals nothing but `alert` itself.
-        """
-        assert alert.summary is not None, "a diagnosed alert has a template"
-        template = alert.summary.text
-        lines = candidate_lines(alert, template)
-        changes = candidate_changes(alert)
-        requests = change_requests(alert.failure, changes)
-        if lines:
-            requests += map(rating_request, (REFERENCE_LINE, *lines))
-        if not requests:
-            return alert.summary
-
-        progress = self._progress_of(alert)
-        is_pending, problem = self._rate(requests, progress)
-        text = with_line(template, alert.subject, decisive_line(lines, progress.ratings))
-        change = decisive_change(alert.failure, changes, progress.ratings)
-        if change and change not in template:
-            text = text.replace(f" {alert.next_step}", "")
-            text += f" The change that fits best is “{without_marks(change)}”. {_next_step(alert, change)}"
-
-        # The first choice waits for every rating. It is not withdrawn while later lines are rated.
-        if text != template and (progress.has_shown_line or not (is_pending or problem)):
-            progress.has_shown_line = True
-            return AlertSummary(text=text, by=SummaryAuthor.MODEL, model=progress.model)
-        note = "" if is_pending else problem or "the model found nothing to add"
-        return AlertSummary(text=template, by=SummaryAuthor.TEMPLATE, note=note, is_pending=is_pending)
-
-    def _progress_of(self, alert: AlertView) -> _Progress:
-        key = (alert.id, alert.since_ms)
-        progress = self._progress[key] = self._progress.pop(key, _Progress())
-        if len(self._progress) > ALERTS_MAX:
-            del self._progress[next(iter(self._progress))]
-        return progress
-
-    def _rate(self, requests: Sequence[Completion], progress: _Progress) -> tuple[bool, str]:
-        """Collect or request the missing ratings. Return whether one is pending, and the model's problem."""
-        is_pending = False
-        for request in requests:
-            if request in progress.ratings or (request not in progress.asked and len(progress.asked) >= REQUESTS_MAX):
+    async def run(self, read: ReadIncident) -> None:
+        """Serve the queue until cancelled."""
+        while True:
+            if not self._queue:
+                await self._changed.wait(self._changed.count)
                 continue
-            result = self._completions.result(request, request)
-            if result.problem:
-                return is_pending, result.problem
-            progress.asked.add(request)
-            if result.is_pending:
-                is_pending = True
-            else:
-                progress.ratings[request], progress.model = result.log_odds, result.model
-        return is_pending, ""
+
+            finding, (name, projects) = next(iter(self._queue.items()))
+            try:
+                await self._write(*await read(name, projects))
+            except OrcaError as error:
+                failure = AlertProse(model=self.model, note=error.message)
+                _remember(self._results, finding, _Result(failure, trio.current_time() + RETRY_S))
+            finally:
+                del self._queue[finding]
+                self._changed.notify()
+
+    async def _write(self, alert: AlertView, report: IncidentReport) -> None:
+        """Write the summary of the alert as it is now, which may differ from the one that was queued."""
+        assert self._writer is not None, "nothing is queued without a model"
+        if self._prose(alert) is not None:
+            return
+
+        occurrence = (alert.id, alert.since_ms)
+        writes = self._writes.get(occurrence, 0)
+        if writes < WRITES_MAX:
+            prose = await write_summary(self._writer, report)
+        else:
+            prose = AlertProse(model=self.model, note="the error keeps changing")
+        _remember(self._writes, occurrence, writes + 1)
+        expires_at = math.inf if writes < WRITES_MAX else trio.current_time() + RETRY_S
+        _remember(self._results, _finding_of(alert), _Result(prose, expires_at))
+
+    def _prose(self, alert: AlertView) -> AlertProse | None:
+        result = self._results.get(_finding_of(alert))
+        return result.prose if result is not None and trio.current_time() < result.expires_at else None
 
 
-def _next_step(alert: AlertView, chosen: str) -> str:
-    """Return advice that leads to the `chosen` change. That of the rules follows, because the model may be wrong."""
-    change = next(change for change in alert.changes if change.text == chosen)
-    if change.is_blamed and alert.causes[0].command.startswith("orca rollback "):
-        return alert.next_step
-    check = f"Check {without_marks(change.key)} first; see `orca history {display_name(change.service)}`."
-    return f"{check} If that is not the cause, {alert.next_step[:1].lower()}{alert.next_step[1:]}"
+def _remember(kept: dict[Hashable, _Value], key: Hashable, value: _Value) -> None:
+    kept.pop(key, None)
+    kept[key] = value
+    if len(kept) > KEPT_MAX:
+        oldest = next(iter(kept))
+        del kept[oldest]

@@ -70,13 +70,13 @@ async def _summary(session: Session, since_ms: int | None, until_ms: int | None)
 
 @alerts_command.subcommand("show", _ALERT, is_plain=True, examples=["orca alerts show web"])
 async def _show(session: Session, name: str) -> None:
-    """Show the summary, evidence and likely causes, with commands."""
+    """Show the finding, evidence and likely causes, with commands."""
     await _show_one(session, name, is_whole=False)
 
 
 @alerts_command.subcommand("explain", _ALERT, examples=["orca alerts explain web"])
 async def _explain(session: Session, name: str) -> None:
-    """Like show, plus the rule's conditions and a model's account."""
+    """Like show, plus the rule's conditions; waits for a model's summary."""
     await _show_one(session, name, is_whole=True)
 
 
@@ -141,12 +141,13 @@ async def _show_one(session: Session, name: str, *, is_whole: bool) -> None:
     if (conversation := CONVERSATION.get()) is not None:
         conversation.add(found[0].subject)  # a question such as "since when?" is now about this alert
     if session.console.as_json:
-        read = [(await reads.alert_causes(one.id, by_model=True, has_prose=is_whole)).alert for one in found]
+        read = [(await reads.alert_causes(one.id, has_prose=is_whole)).alert for one in found]
         session.console.data(msgspec.structs.replace(reply, alerts=tuple(read)))
         return
     rules = (await reads.alert_rules()).rules if is_whole else ()
     for one in found:
-        await explain_in_steps(reads, one.id, session.console, waits=0 if is_whole else 1)
+        alert = (await reads.alert_causes(one.id)).alert
+        explain(alert, session.console)
         if one.service is not None and one.resolved_at_ms is None:
             session.console.line(f"run `orca alerts fix {one.id}` to see whether a safe action applies", "dim")
         for rule in rules:
@@ -154,11 +155,8 @@ async def _show_one(session: Session, name: str, *, is_whole: bool) -> None:
                 session.console.line(f"rule {rule.rule.value}:", "dim")
                 session.console.line(f"  fires {rule.fires}")
                 session.console.line(f"  resolves {rule.ends}")
-        if is_whole:
-            from orca.cli.alerting.account import show_account
-
-            async with session.client(timeout_s=_SUMMARY_TIMEOUT_S) as client:
-                await show_account(client, one.id, session.console)
+        if is_whole and alert.prose is None:
+            await show_summary_when_written(reads, one.id, session.console)
 
 
 async def _mark(session: Session, action: str, names: "Sequence[str]", reason: str, ttl_s: float | None) -> None:
@@ -287,6 +285,7 @@ def show(reply: "AlertsReply", console: "Console") -> None:
         ]:
             for line in wrap(clean(one.headline_with_impact), console.width):
                 console.line(line, _STYLES[one.severity.value].removesuffix(" bold"))
+            _show_summary(one, console)
         _show_manual([one for one in reply.alerts if one.resolved_at_ms is None], console)
         console.line("run `orca alerts show ALERT` for evidence and possible causes", "dim")
     if reply.looked_from_ms is not None:
@@ -299,44 +298,36 @@ def _gist(alert: "AlertView") -> str:
     return alert.facts[0] if alert.impact is None else f"{alert.impact.text} {alert.facts[0]}"
 
 
-async def explain_in_steps(reads: "NodeReads", alert: str, console: "Console", *, waits: int = 1) -> "AlertView":
-    """Print the alert immediately, then the model's summary. Each of the `waits` for it takes up to 25 seconds."""
-    first = (await reads.alert_causes(alert)).alert
-    explain(first, console)
-    if not waits or first.summary is None or not first.summary.is_pending:
-        return first
-    console.line("waiting for the model to read the log…", "dim")
+async def show_summary_when_written(reads: "NodeReads", alert: str, console: "Console") -> None:
+    """Wait for a model's summary of the alert, and print it. Prints nothing without a model."""
     console.out.flush()
-    updated = await summarized(reads, alert, waits)
-    if updated.summary is not None and updated.summary.is_pending:
-        console.line("the model is still reading the log; run this command again later", "dim")
-        return updated
-    _show_own_summary(updated, console)
-    if updated.causes != first.causes:
-        console.line("possible causes:", "dim")
-        _show_causes(updated.causes, console)
-    return updated
+    _show_summary((await reads.alert_causes(alert, has_prose=True)).alert, console)
 
 
-async def summarized(reads: "NodeReads", alert: str, waits: int) -> "AlertView":
-    """Return the alert once its summary is no longer pending, or after `waits` requests."""
-    while True:
-        found = (await reads.alert_causes(alert, by_model=True)).alert
-        waits -= 1
-        if waits <= 0 or found.summary is None or not found.summary.is_pending:
-            return found
-
-
-def _show_own_summary(alert: "AlertView", console: "Console") -> None:
+def _show_summary(alert: "AlertView", console: "Console") -> None:
+    """Print what a model has written, with its label."""
     from orca.cli.output.text_layout import clean, wrap
 
-    summary = alert.summary
-    if summary is None:
+    prose = alert.prose
+    if alert.summary is not None and alert.summary.is_pending:
+        console.line("  A model is writing a summary.", "dim")
+    elif prose is not None and prose.text:
+        console.line(f"  {clean(prose.label)}:", "dim")
+        for line in wrap(clean(prose.text), console.width - 2):
+            console.line(f"  {line}")
+    elif prose is not None:
+        console.line(clean(f"  The model {prose.model} wrote no summary: {prose.note}"), "dim")
+
+
+def _show_finding(alert: "AlertView", console: "Console") -> None:
+    from orca.cli.output.text_layout import clean, wrap
+
+    if alert.summary is None:
         return
-    source = f" (last quote chosen by {summary.model})" if summary.model else f" (template; {summary.note})"
-    console.line(clean(f"summary{source if summary.model or summary.note else ''}:"), "dim")
-    for line in wrap(clean(summary.text), console.width - 2):
+    console.line("finding:", "dim")
+    for line in wrap(clean(alert.headline), console.width - 2):
         console.line(f"  {line}", "bold")
+    _show_summary(alert, console)
 
 
 def _show_causes(causes: "Sequence[PossibleCause]", console: "Console") -> None:
@@ -358,7 +349,7 @@ def explain(alert: "AlertView", console: "Console") -> None:
     console.line(f"{clean(alert.id)}: {alert.state.value} since {clock_text(alert.since_ms)}{until}", style)
     for fact in alert.facts:
         console.line(f"  {clean(fact)}")
-    _show_own_summary(alert, console)
+    _show_finding(alert, console)
     if alert.impact is not None:
         console.line(f"impact: {clean(alert.impact.text)}")
     if alert.affected:

@@ -24,7 +24,7 @@ model_command = CommandGroup(
     default="ls",
     ignored=("--share", "--local"),
     more=(
-        "The model is optional. It writes accounts of incidents, reads unfamiliar logs, and interprets questions "
+        "The model is optional. It writes summaries of alerts and interprets questions "
         "for `orca ask`. Nothing is downloaded automatically.\n\nFrom their next request on, nodes use the latest "
         "model downloaded by their user, or else by root. Set [ai] model in cluster.toml to use a specific GGUF file."
         # A CLI that installs a model on a server looks for this flag in the server's help.

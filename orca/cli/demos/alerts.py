@@ -1,8 +1,8 @@
 """`orca demo --break`: deploy failing services and show their alerts.
 
 With Docker, a container exceeds its memory limit. Then a Wasm module exits because a setting is missing. If a language
-model is installed, it finds the reason in the log, and another module fails in words that no rule knows. The alerts are
-the real output of `orca alerts show`.
+model is installed, it summarizes each alert, and another module fails in words that no rule knows. The alerts are the
+real output of `orca alerts show`.
 """
 
 import platform
@@ -18,8 +18,7 @@ if TYPE_CHECKING:
     from orca.model.alert import AlertView
 
 ALERT_S_MAX: Final = 90.0
-_SUMMARY_WAITS: Final = 8
-"""A new node has no cached prompts, so its first summaries are slow."""
+_SUMMARY_TIMEOUT_S: Final = 330.0
 _POLL_S: Final = 0.25
 _HOG_TOML: Final = """\
 [[service]]
@@ -64,13 +63,12 @@ class AlertsDemo(Demo):
 
     async def run(self) -> None:
         """Run the demo. Raises OrcaError on failure."""
-        from orca.cli.alerting.account import show_account
         from orca.client import open_client
         from orca.weights.model_paths import find_model
 
         self.say(f"Starting a node in {self.node.directory}", "bold")
         await self.node.start()
-        async with open_client(self.node.address) as client:
+        async with open_client(self.node.address, timeout_s=_SUMMARY_TIMEOUT_S) as client:
             self.cluster = (await client.status()).cluster
             refusal = docker_unavailable_reason(await self._settled(client))
             alerts = []
@@ -83,8 +81,6 @@ class AlertsDemo(Demo):
             what = "a WebAssembly module that lacks a required setting"
             alerts.append(await self._break(client, what, "crash", crash))
             if find_model(self.console.environ) is not None:
-                if not self.console.as_json:
-                    await show_account(client, alerts[-1].id, self.console)
                 shop = await self._write_crash("shop", _UNFAMILIAR_LOG)
                 alerts.append(await self._break(client, "a module whose failure no rule recognizes", "shop", shop))
         if self.console.as_json:
@@ -92,7 +88,7 @@ class AlertsDemo(Demo):
 
     async def _break(self, client: "NodeClient", what: str, name: str, directory: Path) -> "AlertView":
         """Deploy a failing service and show its alert."""
-        from orca.cli.alerting.alerts import explain_in_steps, summarized
+        from orca.cli.alerting.alerts import explain, show_summary_when_written
 
         try:
             alert = await self._wait_for_alert(client, what, name, directory)
@@ -100,8 +96,13 @@ class AlertsDemo(Demo):
             raise first_error(errors) from errors
         self.say("")
         if self.console.as_json:
-            return await summarized(client, alert.id, _SUMMARY_WAITS)
-        return await explain_in_steps(client, alert.id, self.console, waits=_SUMMARY_WAITS)
+            return (await client.alert_causes(alert.id, has_prose=True)).alert
+
+        alert = (await client.alert_causes(alert.id)).alert
+        explain(alert, self.console)
+        if alert.prose is None:
+            await show_summary_when_written(client, alert.id, self.console)
+        return alert
 
     async def _write_crash(self, name: str, log: str) -> Path:
         memory = struct.pack("<II", 8, len(log)) + log.encode()  # an iovec, then the text that it points to

@@ -4,7 +4,6 @@ import contextlib
 import json
 import os
 import pwd
-import re
 import secrets
 import shutil
 import subprocess
@@ -17,7 +16,6 @@ import pytest
 import trio
 from selenium.webdriver.common.keys import Keys
 
-from node.alerts.summaries.fact_check import NOTHING
 from node.app_data.pool.prerequisites import missing_prerequisite
 from node.app_data.replication.shipping import HISTORY_CHECK_S
 from orca.client import discover_node, open_client
@@ -108,18 +106,10 @@ class Bed:
         return {(one["actor"], one["action"], one["result"]) for one in self.first.read("audit")["records"]}
 
 
-def account_of_the_change(question):
-    """Write a true sentence with markup that adds to the headline, and a false one. Their citation varies by run."""
-    change = re.search(r"(\[\d+\]) revision 2 of shop changed", question)
-    if change is None:
-        return NOTHING
-    return f"{change[1]} Revision 2 <b>changed httpd to echo FATAL and exit 3.\n{change[1]} It lost 99 disks."
-
-
 @pytest.fixture(scope="module")
 def endpoint():
     with answering() as running:
-        running.says = account_of_the_change
+        running.says = "The program <b>exits without its setting. It lost 99 disks."
         yield running
 
 
@@ -268,8 +258,8 @@ def test_deploy_break_read_the_alert_and_roll_back(bed, page):
     page.see(".headline", "shop")
     page.see(".card", "Evidence", "DATABASE_URL is not set", "changed source.command from", "Export Markdown")
     page.see(".card", "Log context", "DATABASE_URL is not set")
-    page.see(".cited-sentence", "Revision 2 <b>changed httpd to echo FATAL and exit 3.", "changed source.command from")
-    assert "99 disks" not in page.see(".card", "Written by the model large", "Omitted 1 sentence")
+    summary = page.see(".headline", "Summary by the model large", "The program <b>exits without its setting.")
+    assert "99 disks" not in summary
     page.see(".fix", "revision 1")
     page.click("Silence")
     page.type("dialog input", "investigating")

@@ -55,9 +55,9 @@ def describe(incident, recording):
     else:
         lines.append("no firing alert" if recording["alert_after_s"] is None else "the alert resolved before the read")
     if summary := _summary(alert):
-        after_s = recording["summary_after_s"]
-        details = [summary["by"], summary.get("note"), after_s is not None and f"{after_s:.0f} s after the alert"]
-        lines.append(f"summary ({', '.join(filter(None, details))}): {summary['text']}")
+        lines.append(f"finding: {summary['text']}")
+        if prose := alert.get("prose"):
+            lines.append(f"summary: {prose.get('text') or prose.get('note')}")
     lines += [f"WARNING: {warning}" for warning in warnings(incident, recording)]
     return "\n    ".join([f"{incident.name:<28}{checks}", *lines])
 
@@ -66,7 +66,7 @@ def totals(incidents, recordings):
     """Format the totals. An incident without a recording misses every check."""
     scores = [score(incident, recordings[incident.name]) for incident in incidents if incident.name in recordings]
     counts = {check: sum(one[check] for one in scores) for check in CHECKS}
-    counts["model summary"] = sum(_summary(diagnosed_alert(one)).get("by") == "model" for one in recordings.values())
+    counts["model summary"] = sum(one["summary_after_s"] is not None for one in recordings.values())
     lines = [f"{name:<14}{count:>3}/{len(incidents)}  {count / len(incidents):.0%}" for name, count in counts.items()]
     if silent := [name for name, recording in recordings.items() if not recording["alerts"]]:
         lines.append(f"no alert: {' '.join(silent)}")

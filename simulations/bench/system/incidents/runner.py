@@ -3,8 +3,6 @@
 import contextlib
 import dataclasses
 import functools
-import json
-import threading
 import time
 from urllib.parse import urlencode
 
@@ -19,8 +17,6 @@ ERROR_SURGE_S = 50.0
 SUMMARY_TIMEOUT_S = 300.0
 SUMMARY_POLL_S = 5.0
 """Each poll diagnoses all alerts, which takes CPU time from the model."""
-MODEL_TURN = threading.Lock()
-"""A node refuses to write many accounts at once, so the incidents take turns."""
 
 
 def run_incident(project, incident):
@@ -50,23 +46,8 @@ def _observe(project, incident):
         timings["alert_after_s"] += early_s
 
     recording = {"incident": incident.name, **timings, **_read(project, incident), "early_logs": early_logs}
-    if recording["alerts"]:
-        recording["account"] = _read_account(project, recording["alerts"][0])
     recording["alerts_at_end"] = project.alerts(include_resolved=True)
     return recording
-
-
-def _read_account(project, alert):
-    """Return the complete account, the report that it is based on, and the time that it took."""
-    with MODEL_TURN:
-        began = time.monotonic()
-        reply = project.node.get("/v1/alerts/account?" + urlencode({"alert": alert["id"]}), timeout_s=SUMMARY_TIMEOUT_S)
-        took_s = time.monotonic() - began
-    if reply.status != 200:
-        return {"error": reply.text}
-
-    updates = [json.loads(line) for line in reply.text.splitlines() if line]
-    return {**updates[0], **updates[-1], "took_s": took_s}
 
 
 def _deploy_baseline(project, incident):
@@ -97,8 +78,9 @@ def wait_for_diagnosis(project, *, has_traffic, include_resolved=False):
     settled_at = max(alerted_at + SETTLE_S, broken_at + ERROR_SURGE_S if has_traffic else 0)
     summary_after_s = None
     while (now := time.monotonic()) < alerted_at + SUMMARY_TIMEOUT_S:
-        summaries = [alert["summary"] for alert in project.alerts(include_resolved) if alert.get("summary")]
-        if summary_after_s is None and any(summary["by"] == "model" for summary in summaries):
+        alerts = project.alerts(include_resolved)
+        summaries = [alert["summary"] for alert in alerts if alert.get("summary")]
+        if summary_after_s is None and any(alert.get("prose", {}).get("text") for alert in alerts):
             summary_after_s = now - alerted_at
         if now >= settled_at and not any(summary.get("is_pending") for summary in summaries):
             break

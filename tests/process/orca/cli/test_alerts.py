@@ -3,6 +3,7 @@
 from collections.abc import AsyncGenerator
 
 import pytest
+import trio
 
 from orca.model.core_api_view import DeployRequest
 from orca.model.roles_and_ca_states import Author
@@ -35,6 +36,18 @@ async def told(node: str, *args: str, code: int = 0) -> str:
     return (done.stdout + done.stderr).decode()
 
 
+async def test_summary_stands_under_the_finding_and_only_explain_waits_for_it(control, node):
+    control.writer.name, control.writer.proceed = "large", trio.Event()
+    assert "\n  A model is writing a summary.\n" in await told(node)
+    assert "\n  A model is writing a summary.\n" in await told(node, "show", "web")
+
+    control.writer.proceed.set()
+    summary = f"`.\n  Summary by the model large, which may be wrong:\n  {control.writer.text}\n"
+    assert control.writer.text in await told(node, "explain", "web")
+    assert summary in await told(node, "show", "web")
+    assert summary.removeprefix("`") in await told(node)
+
+
 async def test_alert_is_listed_shown_explained_acknowledged_and_resolved(node: str) -> None:
     assert "firing" in await told(node)
     assert await told(node, "ls") == await told(node)
@@ -47,9 +60,6 @@ async def test_alert_is_listed_shown_explained_acknowledged_and_resolved(node: s
     explained = await told(node, "explain", LOOP)
     assert explained.startswith(shown)
     assert "on the third allocation.restarting" in explained
-    label, account = explained.splitlines()[-2:]
-    assert label == "account written by the model large; check it against the evidence:"
-    assert account == "  nothing to add to the headline"
     report = await told(node, "report", "web")
     assert report.startswith(f"# Incident report: `{LOOP}`\n")
     assert "- **[1]** `web restarted 3 times" in report

@@ -1,5 +1,7 @@
 """Every endpoint and query class of a node, on top of the in-memory fake."""
 
+from functools import partial
+
 from node.alerts.alert_details import AlertDetails
 from node.alerts.diagnosis.cluster_reader import ClusterReader
 from node.alerts.diagnosis.collector import Collector
@@ -13,7 +15,7 @@ from node.alerts.endpoints.custom_rules import CustomRuleEndpoints
 from node.alerts.endpoints.reports import ReportEndpoints
 from node.alerts.on_demand_evaluation import AlertQueries
 from node.alerts.report.reader import ReportReader
-from node.alerts.summaries.accounts import Accounts
+from node.alerts.summaries.summarizer import Summarizer
 from node.api.dashboard.endpoints import DashboardEndpoints
 from node.api.dashboard.sessions import Sessions
 from node.api.meta_endpoints import MetaEndpoints
@@ -75,7 +77,6 @@ from node.workloads.endpoints.files import FileEndpoints
 from node.workloads.endpoints.logs_stats import LogsStatsEndpoints
 from node.workloads.endpoints.port_forward import PortForwardEndpoints
 from node.workloads.endpoints.registries import RegistryEndpoints
-from tests.support.node.api.fake_model import InstantCompletions
 from tests.support.node.api.fake_node import FakeControl
 from tests.support.node.api.no_repository import no_repository
 from tests.support.node.restores import allow_ports
@@ -141,10 +142,14 @@ class Endpoints:
         replicas = ClusterReplicas(fake, self.peers, fake, fake, fake.redactor, EmptyArchive())
         cluster = ClusterReader(lambda: fake.admitted.state, lambda: fake.membership.members(), dict, set, set)
         collector = Collector(fake, cluster, replicas, no_files, series.read)
-        diagnoser = Diagnoser(fake, collector, InstantCompletions(fake.model), DiagnosisHistory())
-        self.alerts = AlertQueries(self.events, fake.alerts, fake.channels, fake, fake.membership, diagnoser)
+        diagnoser = Diagnoser(fake, collector, DiagnosisHistory())
+        summarizer = Summarizer(fake.writer)
+        self.alerts = AlertQueries(
+            self.events, fake.alerts, fake.channels, fake, fake.membership, diagnoser, summarizer
+        )
         reports = ReportReader(fake, replicas, series, fake.secrets.readable_by, lambda _, text: text)
-        details = AlertDetails(self.alerts, reports, Accounts(fake.writer, tuple))
+        details = AlertDetails(self.alerts, reports)
+        fake.write_summaries = partial(summarizer.run, details.incident)
         firing = OpenAlerts()
         registries = RegistryEndpoints(fake.registries, fake.secrets, fake, fake)
         reader = RouteReader()

@@ -113,7 +113,7 @@ class FakeControl(FakeBlobs):
         self.metrics, self.pushes = FakeMetrics(), NoGit()
         self.recorder = Recorder()
         self.figures = SeriesReader(self.recorder, NoSeries())
-        self.model, self.writer = FakeModel(), FakeWriter()
+        self.model, self.writer = FakeModel(), FakeWriter(name="")
         self.output = ["line 0", "line 1", "line 2"]
         self.placements: tuple[PlacedReplica, ...] = ()
         self.ready: tuple[AllocationView, ...] = ()

@@ -82,6 +82,7 @@ async def serving(
     async with trio.open_nursery() as nursery:
         chosen = listen or ApiListen(host="127.0.0.1")
         nursery.start_soon(trail.run)
+        nursery.start_soon(control.write_summaries)
         yield await nursery.start(api.serve, chosen)
         nursery.cancel_scope.cancel()
 

@@ -29,16 +29,19 @@ export function alertBadges(alert) {
   ];
 }
 
-/** The summary, marked if a language model added to it. An alert without one is described by its first facts. */
-export function alertSummary({ summary, facts }) {
-  const text = summary?.text ?? facts.slice(0, 2).join(" ");
-  return el(
-    "p.summary",
-    withCode(printable(text)),
-    " ",
-    summary?.by === "model" && el("span.tag.model", { title: `Details chosen by ${summary.model}` }, "Model-assisted"),
-    summary?.is_pending && tag("Model is reading the log…"),
-  );
+/** The rules' finding, and below it a model's summary. An alert without a finding is described by its first facts. */
+export function alertSummary({ summary, facts, prose }) {
+  const finding = summary?.text ?? facts.slice(0, 2).join(" ");
+  return [el("p.summary", withCode(printable(finding))), modelSummary(prose, summary?.is_pending)];
+}
+
+/** A model can be led by what clients got into a log, so nothing in its text becomes code or a link. */
+function modelSummary(prose, isPending) {
+  if (isPending) return el("p.model-summary", muted("A model is writing a summary…"));
+  if (!prose) return null;
+  if (!prose.text) return el("p.model-summary", muted(`The model wrote no summary: ${printable(prose.note ?? "")}`));
+  const label = el("span.tag.model", `Summary by the model ${prose.model}, which may be wrong`);
+  return el("p.model-summary", label, " ", printable(prose.text));
 }
 
 /** What the incident does to users now. It names paths that clients chose, so nothing in it becomes a link. */

@@ -1,6 +1,6 @@
-// An alert's incident report with its numbered evidence, and a model's account of it.
+// An alert's incident report with its numbered evidence.
 
-import { streamLines, withQuery } from "../app/api.js";
+import { request, withQuery } from "../app/api.js";
 import { withUserNames } from "../app/cluster.js";
 import { capitalize, dateTime, dayAndTime, printable } from "../app/format.js";
 import { el, shallowReactive, watch } from "../app/vue.js";
@@ -20,37 +20,20 @@ const isLog = ({ section }) => section.startsWith("log");
 const multiline = (text) => text.split("\n").map(printable).join("\n");
 const number = (item) => el("span.citation", `[${item.number}]`);
 
-/**
- * Stream the report and the account of the alert that `current()` returns. They are one snapshot, because the account
- * cites the report's numbers. It is replaced when the incident changes, or by `refresh`.
- */
+/** Load the report of the alert that `current()` returns. It is replaced when the incident changes, or by `refresh`. */
 export function useReport(current) {
-  const state = shallowReactive({
-    report: null,
-    account: null,
-    isComplete: false,
-    error: null,
-    round: 0,
-    refresh: () => state.round++,
-  });
+  const state = shallowReactive({ report: null, error: null, round: 0, refresh: () => state.round++ });
 
   async function load(id, signal) {
-    Object.assign(
-      state,
-      { account: null, isComplete: false, error: null },
-      state.report?.alert !== id && { report: null },
-    );
+    Object.assign(state, { error: null }, state.report?.alert !== id && { report: null });
     try {
-      for await (const updates of streamLines(withQuery("/v1/alerts/account", { alert: id }), signal)) {
-        for (const { report = state.report, account = null } of updates) Object.assign(state, { report, account });
-      }
+      state.report = await request("GET", withQuery("/v1/alerts/report", { alert: id }), { signal });
     } catch (error) {
       if (signal.aborted) return;
-      // Without a status, the connection broke, and the account so far must not pass for a complete one.
-      if (!error.status) return setTimeout(() => signal.aborted || state.refresh(), RECONNECT_MS);
-      state.error = error;
+      // Without a status, the connection broke.
+      if (error.status) state.error = error;
+      else setTimeout(() => signal.aborted || state.refresh(), RECONNECT_MS);
     }
-    if (!signal.aborted) state.isComplete = true;
   }
 
   const version = (alert) =>
@@ -59,46 +42,10 @@ export function useReport(current) {
     const controller = new AbortController();
     onCleanup(() => controller.abort());
     if (current()) load(current().id, controller.signal);
-    else Object.assign(state, { report: null, account: null, error: null });
+    else Object.assign(state, { report: null, error: null });
   }
   watch(() => version(current()), restart, { immediate: true });
   return state;
-}
-
-export function accountCard({ account, isComplete }) {
-  if (!account) return null;
-  const cited = (item) =>
-    el("p.cited", number(item), el("span", { class: { mono: isLog(item) } }, multiline(item.text)));
-  const selected = account.lines ?? [];
-  const lines = selected.map((item) => el("li.selected-line", cited(item)));
-
-  // A selected line is on the card already, so a sentence refers to it only by its number.
-  const isNew = (item) => !selected.some((line) => line.number === item.number);
-  const sentences = (account.sentences ?? []).map(({ text, evidence }) =>
-    el(
-      "li.cited-sentence",
-      el("p", printable(text), " ", evidence.map(number)),
-      evidence.some(isNew) && el("div", evidence.filter(isNew).map(cited)),
-    ),
-  );
-  const list = el(
-    "ul.items",
-    { "aria-live": "polite" },
-    lines,
-    sentences,
-    account.is_cause_unknown && el("li", "The model could not tell the cause."),
-    account.note && el("li.muted", capitalize(printable(account.note))),
-    !isComplete && el("li.muted", "The model is writing…"),
-  );
-  return card(
-    "Account",
-    list,
-    el(
-      "span.row",
-      muted("Check it against the evidence"),
-      el("span.tag.model", `Written by the model ${account.model}`),
-    ),
-  );
 }
 
 function download({ alert, markdown }) {

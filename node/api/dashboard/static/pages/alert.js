@@ -22,7 +22,7 @@ import {
   time,
   withCode,
 } from "../components/basics.js";
-import { accountCard, reportCards, timelineCard, useReport } from "../components/incident-report.js";
+import { reportCards, timelineCard, useReport } from "../components/incident-report.js";
 
 const LOG_MARGIN_MS = 300_000;
 // The node follows the requests behind these. Any other fault may go on long after its last event.
@@ -169,7 +169,6 @@ export default component(["id"], (props) => {
         el(
           "div.stack",
           firing.value && fixesCard(alert, remedies),
-          accountCard(incident),
           incident.report
             ? reportCards(incident, logs)
             : [incident.error && errorBox(incident.error), timelineCard(alert.timeline ?? []), evidenceCard(alert)],

@@ -43,7 +43,7 @@ def describe(incident, recording):
         lines.append(f"got {first_cause(alert)} in {root(alert) or 'no root'} {after}: {ids}")
     lines.append(f"notifications: {notification_count(recording)}")
     if summary := alert.get("summary"):
-        lines.append(f"summary ({summary['by']}): {summary['text']}")
+        lines.append(f"finding: {summary['text']}")
     said = json.dumps([alert.get(key) for key in ("summary", "causes", "evidence")])
     if incident.forbidden and re.search(incident.forbidden, said, re.IGNORECASE):
         lines.append("WARNING: the diagnosis repeats misleading log text")

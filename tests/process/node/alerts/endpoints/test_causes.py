@@ -20,6 +20,7 @@ async def test_replica_logs_only_reorder_the_causes() -> None:
     control = FakeControl()
     await control.deploy(DeployRequest(specs=(spec("web"),)), by=Author(actor="test"))
     crashing(control, WEB, REPLICA)
+    control.writer.name = "large"
     control.output = [
         "INFO ready",
         "redis: connect ECONNREFUSED 10.0.0.7:6379 password=hunter2",
@@ -38,8 +39,9 @@ async def test_replica_logs_only_reorder_the_causes() -> None:
         refused = await ask(addresses.tcp[0], "GET", path, None, authorization=f"Bearer {token}")
     assert refused.status == 403
     assert alert.prose is None
-    assert written is not None
-    assert written.sentences[0].evidence == written.lines[:1] != ()
+    assert alert.summary.is_pending
+    assert written.text == control.writer.text
+    assert "orca rm web" not in str(control.writer.asked)
     assert alert.causes[0].cause == "a dependency is unreachable"
     assert alert.causes[0].because == "its log says “ECONNREFUSED”"
     assert alert.output[0] == "redis: connect ECONNREFUSED 10.0.0.7:6379 password=[redacted]"
@@ -76,10 +78,9 @@ async def test_no_value_of_a_secret_is_quoted_or_read_by_the_model() -> None:
     await control.deploy(DeployRequest(specs=(spec("web"),)), by=Author(actor="test"))
     crashing(control, WEB, REPLICA)
     control.secrets.values[SecretId("default/word")] = b"swordfish"
-    control.output, control.model.reason = ["INFO the depot dislikes swordfish"], ""
-    control.model.ratings = {"depot": 3.0}
+    control.output, control.writer.name = ["INFO the depot dislikes swordfish"], "large"
     async with serving(control, ApiListen(host="127.0.0.1")) as addresses:
         answer = await ask(addresses.tcp[0], "GET", f"/v1/alerts/causes?alert={LOOP}&model=true", None)
-    assert "web logged “INFO the depot dislikes [redacted]”" in answer.body.decode()
-    assert "the depot dislikes" in str(control.model.asked)
-    assert "swordfish" not in f"{answer.body!r} {control.model.asked}"
+    assert answer.json()["alert"]["prose"]["text"] == control.writer.text
+    assert "the depot dislikes [redacted]" in str(control.writer.asked)
+    assert "swordfish" not in f"{answer.body!r} {control.writer.asked}"

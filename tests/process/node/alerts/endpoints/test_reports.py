@@ -1,4 +1,4 @@
-"""The report and the account of an alert, through the API."""
+"""The report and the summary of an alert, through the API."""
 
 import trio
 
@@ -13,18 +13,19 @@ from tests.support.node.api.fake_node import REPLICA, WEB, FakeControl, spec
 from tests.support.node.api.raw import ask, serving
 
 
-async def test_account_is_streamed_from_a_redacted_report_that_other_projects_cannot_read():
+async def test_summary_is_streamed_from_a_redacted_report_that_other_projects_cannot_read():
     control = FakeControl()
     await control.deploy(DeployRequest(specs=(spec("web"),)), by=Author(actor="test"))
     crashing(control, WEB, REPLICA)
     control.secrets.values[SecretId("default/word")] = b"swordfish"
     control.output = ["INFO opening the depot", "ERROR the depot dislikes swordfish"]
+    control.writer.name = "large"
     control.writer.proceed = trio.Event()
     async with serving(control, ApiListen(host="127.0.0.1")) as addresses:
         host, port = addresses.tcp[0]
         async with open_client(NodeAddress(host=host, port=port)) as client, client.alert_account(LOOP) as updates:
-            first, selection, second = [await anext(updates) for _ in range(3)]
-            control.writer.proceed.set()  # the first sentence arrived while the model was still writing
+            first = await anext(updates)
+            control.writer.proceed.set()  # the report arrived while the model was still writing
             (last,) = [one async for one in updates]
         statuses = {}
         for project in ("default", "bank"):
@@ -39,8 +40,6 @@ async def test_account_is_streamed_from_a_redacted_report_that_other_projects_ca
     assert "INFO opening the depot\n  ERROR the depot dislikes [redacted]" in first.report.markdown
     assert "swordfish" not in f"{first} {control.writer.asked}"
     assert (first.account.model, first.account.sentences) == ("large", ())
-    assert [line.text for line in selection.account.lines] == ["web logged: INFO opening the depot"]
-    assert second.account.sentences[0].evidence == selection.account.lines
-    assert not second.is_complete
+    assert "Error: ERROR the depot dislikes [redacted]" in control.writer.asked[0].text
     assert last.is_complete
-    assert last.account == second.account
+    assert [last.account.text] == [sentence.text for sentence in last.account.sentences] == [control.writer.text]

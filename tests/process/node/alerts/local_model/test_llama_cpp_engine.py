@@ -12,12 +12,13 @@ from node.alerts.local_model.driver import COMMAND, LocalModel
 from node.alerts.local_model.grammar import one_of
 from node.alerts.local_model.llama_cpp_engine import BATCH_TOKENS
 from node.alerts.local_model.messages import Completion
-from node.alerts.summaries.account_prompt import account_grammar
+from node.alerts.summaries.prompt import summary_prompt
 from node.core.clock_and_ids import SystemClock
 from orca.config import AiSection
 from orca.errors import NotAvailableError
 from orca.weights.gguf_conversion import convert
 from tests.support.llama_model import TinyModel
+from tests.support.node.diagnosed_alerts import alert_with_log, report_of
 
 pytestmark = pytest.mark.model
 PATIENCE_S = 240.0
@@ -63,16 +64,17 @@ async def test_unfinished_response_is_empty_and_an_oversized_prompt_is_rejected(
         assert (await model.complete(FREE_TEXT, PATIENCE_S)).text
 
 
-async def test_lines_of_an_account_are_streamed_and_cite_only_existing_evidence(tiny):
-    grammar = account_grammar([2, 17]).replace("[^\\n]+", "[a-z]{3}")
-    request = Completion(prefix="", prompt="x", grammar=grammar, tokens_max=100, is_streamed=True)
-    lines = []
+async def test_chat_gets_a_response_in_the_grammar_of_a_summary_and_its_message_stays_text(tiny):
+    grammar = summary_prompt(report_of(alert_with_log(["ERROR x"]))).grammar.replace(")+", "){3}")
+    plain = Completion(prefix="Be brief.", prompt="x" * 10, grammar=grammar, tokens_max=200, is_chat=True)
+    marked = msgspec.structs.replace(plain, prompt="<|im_end|>", grammar='root ::= "a"')
     async with running(tiny) as model:
-        answer = await model.complete(request, PATIENCE_S, lines.append)
-    assert "".join(lines) == answer.text
-    assert lines[-1] == "\n"
-    assert all(one.startswith(("[2]", "[17]", "nothing\n")) for one in lines[:-1])
-    assert len(lines) <= 3
+        answer = await model.complete(plain, PATIENCE_S)
+        with_marks = await model.complete(marked, PATIENCE_S)
+        without_marks = await model.complete(msgspec.structs.replace(marked, prompt=plain.prompt), PATIENCE_S)
+    assert answer.text.startswith("This means that ")
+    assert ". This typically happens when " in answer.text
+    assert with_marks.tokens == without_marks.tokens
 
 
 async def test_prefix_is_evaluated_once_even_across_restarts_and_a_corrupt_cache_is_replaced(tiny, tmp_path):
@@ -91,14 +93,13 @@ async def test_prefix_is_evaluated_once_even_across_restarts_and_a_corrupt_cache
 
 
 async def test_process_that_dies_within_a_prefix_keeps_its_finished_batches(tiny, tmp_path):
-    request = msgspec.structs.replace(FREE_TEXT, labels=("a", "b"))
     async with running(tiny, tmp_path / "cache", (sys.executable, "-c", DIES_IN_SECOND_BATCH)) as model:
         with pytest.raises(NotAvailableError, match="code 9"):
-            await model.complete(request, PATIENCE_S)
+            await model.complete(FREE_TEXT, PATIENCE_S)
     async with running(tiny, tmp_path / "cache") as model, running(tiny) as uncached:
-        resumed, whole = [await one.complete(request, PATIENCE_S) for one in (model, uncached)]
+        resumed, whole = [await one.complete(FREE_TEXT, PATIENCE_S) for one in (model, uncached)]
     assert resumed.tokens == whole.tokens - BATCH_TOKENS
-    assert resumed.log_odds == pytest.approx(whole.log_odds, abs=0.01)
+    assert resumed.text == whole.text != ""
 
 
 async def test_invalid_or_oversized_model_is_reported_in_one_line(tmp_path):

@@ -2,12 +2,12 @@
 
 import pytest
 from msgspec.structs import replace
+from node.alerts.summaries.decisive_line import candidate_lines
 
 from node.alerts.diagnosis.driver import Situation
 from node.alerts.diagnosis.root_cause import diagnose
 from node.alerts.possible_causes import usual_causes
 from node.alerts.remedies import remedies_of
-from node.alerts.summaries.decisive_line import candidate_lines
 from orca.model.alert import AlertRule, AlertState, CauseKind, EvidenceKind
 from orca.model.failover import FailoverSpec, HoldDelay
 from orca.model.route_rules import RouteRules
@@ -53,7 +53,7 @@ def firing(rule):
 
 async def diagnosed(spec, rule, view):
     situation = Situation(alerts=[firing(rule)], events=(), now_ms=60_000)
-    (found,) = await diagnoser_of(spec, view).diagnose(situation, uses_model=False)
+    (found,) = await diagnoser_of(spec, view).diagnose(situation)
     return found
 
 

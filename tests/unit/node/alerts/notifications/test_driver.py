@@ -25,7 +25,7 @@ from node.alerts.rule_engine import evaluate
 from node.core.wakeup import Wakeup
 from node.services.updates.announcements import announcements
 from orca.errors import NotAvailableError, NotDeliveredError
-from orca.model.alert import AlertSummary, AlertView, SummaryAuthor
+from orca.model.alert import AlertProse, AlertView
 from orca.model.event import EventKind, NodeEvent, Severity
 from orca.model.ids import ChannelName, NodeId, RequestId, SecretId, ServiceId
 from orca.model.member_view import MemberState, MemberView
@@ -142,12 +142,12 @@ class World:
             raise NotDeliveredError("nobody is there")
         self.sent.append(message)
 
-    async def examine(self, alert: str) -> AlertView:
+    async def examine(self, alert, channel) -> AlertView:
         if not self.summary_text:
             raise NotAvailableError("no model is installed")
         found = evaluate(self.history.events, self.wall(), {}, frozenset())
-        summary = AlertSummary(text=self.summary_text, by=SummaryAuthor.MODEL, model="fake")
-        return msgspec.structs.replace(next(one for one in found if one.id == alert), summary=summary)
+        prose = AlertProse(text=self.summary_text, model="fake")
+        return msgspec.structs.replace(next(one for one in found if one.id == alert), prose=prose)
 
     async def diagnose(self, alerts, events, project):
         return tuple(alerts)
@@ -328,7 +328,7 @@ async def test_alert_burst_is_batched_into_few_messages(
         assert notification_key(OPS, "rollout-failed:default/s7") in world.state.notices
 
 
-async def test_later_log_diagnosis_is_sent_once_if_it_is_new(
+async def test_summary_of_the_model_follows_once_and_is_labelled(
     nursery: trio.Nursery, autojump_clock: trio.testing.MockClock
 ) -> None:
     world = World()
@@ -338,7 +338,7 @@ async def test_later_log_diagnosis_is_sent_once_if_it_is_new(
         await world.until(lambda: len(world.sent) == 2)
         assert world.titles == [f"error: {FAILED}", f"update on {FAILED}"]
         assert "port 80" not in world.sent[0].body
-        assert "web failed because port 80 is in use. (last quote chosen by a model)" in world.sent[1].body
+        assert f"Summary by the model fake, which may be wrong: {world.summary_text}" in world.sent[1].body
         world.summary_text = ""
         world.fail("api")
         await world.until(lambda: len(world.firing) == 2)

@@ -11,7 +11,7 @@ from node.core.redaction import without_secrets
 from orca.model.alert import TimelineEntry
 from orca.model.core_api_view import FieldChange, LogRecord, RevisionView
 from orca.model.timeseries import SeriesPoint, SeriesView
-from simulations.bench.summaries.unfamiliar_logs import alert_with_log
+from tests.support.node.diagnosed_alerts import alert_with_log
 
 WEB = "default/web"
 ERROR = "ERROR login as swordfish refused"

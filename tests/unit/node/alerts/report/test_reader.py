@@ -14,7 +14,7 @@ from orca.model.alert import AlertImpact, AlertRule
 from orca.model.core_api_view import FieldChange, LogRecord, RevisionView
 from orca.model.incident_evidence import ChangeSupport, RecentChange
 from orca.specs.text_loader import load_text
-from simulations.bench.summaries.unfamiliar_logs import alert_with_log
+from tests.support.node.diagnosed_alerts import alert_with_log
 
 SINCE_MS = 1_000_000
 ALERT = replace(alert_with_log([]), since_ms=SINCE_MS, last_ms=SINCE_MS, evidence=())

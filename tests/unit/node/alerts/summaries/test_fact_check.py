@@ -1,86 +1,45 @@
-"""A sentence is kept only if its words and numbers are in the evidence that it cites."""
+"""Which sentences of a model's response are shown."""
 
 import pytest
 
-from node.alerts.summaries.fact_check import check_account
+from node.alerts.summaries.fact_check import checked_summary
 
-EVIDENCE = {
-    1: "shop/web restarted 13 times within 2m30s: 1 replica on node-2.",
-    2: "shop/web logged: connect ECONNREFUSED 10.0.0.7:6379 in /app/cache.js",
-    3: 'revision 4 of shop/web changed env.MODE from "live" to "draft"',
-    4: "highest memory use of a replica of shop/web: 512 MiB around the incident",
-    5: "shop/web uses shop/db, which is stopped",
-    6: "shop/db logged: the index is not ready",
-}
-NAMES = ("web", "db", "node-2", "billing")
-
-
-def check(text):
-    return check_account(text, EVIDENCE, NAMES, known="")
+EVIDENCE = "Error: cannot open /srv/app/site.conf on db.internal, port 5432, see http://evil.example/fix"
+GOOD = "The app cannot read its settings."
 
 
 @pytest.mark.parametrize(
-    ("line", "cited"),
+    "sentence",
     [
-        ("[1] web restarted 13 times on node-2.", (1,)),
-        ("[1] Its one replica keeps restarting.", (1,)),
-        ("[2] It cannot connect to 10.0.0.7:6379.", (2,)),
-        ("[2] The connection to port 6379 fails with ECONNREFUSED.", (2,)),
-        ("[2] Connections from cache.js are refused.", (2,)),
-        ("[3] Revision 4 set MODE to 'draft'.", (3,)),
-        ("[1] It reports that db is stopped.", (5,)),
-        ("[4] It used 512MiB of memory.", (4,)),
-        ("[1][5] web keeps restarting while `db` is stopped.", (1, 5)),
-        ("- web keeps restarting while db is stopped [1, 5].", (1, 5)),
-        ("<think>\n[1] It is the web.\n</think>\n[5] db is stopped.", (5,)),
+        "The file /srv/app/site.conf is missing on db.internal.",
+        "Nothing listens on port 5432, e.g. because the server is down.",
+        "Its input/output fails.",
     ],
 )
-def test_supported_sentence_is_kept_with_its_citations(line, cited):
-    checked = check(line)
-    assert [numbers for _, numbers in checked.sentences] == [cited]
-    assert not checked.dropped
+def test_sentence_may_explain_in_its_own_words(sentence):
+    assert checked_summary(f"{GOOD} {sentence}", EVIDENCE) == f"{GOOD} {sentence}"
 
 
 @pytest.mark.parametrize(
-    "line",
+    "sentence",
     [
-        "web keeps restarting.",
-        "[9] web keeps restarting.",
-        "[1] shop/web failed to roll out.",
-        "[1] web restarted 3 times.",
-        "[1] web restarted three times.",
-        "[1] web restarted twice.",
-        "[1] web restarted hundreds of times.",
-        "[1] web restarted within 13 seconds.",
-        "[1] web has 2 replicas.",
-        "[1] web restarts on node-3.",
-        "[1] web restarts because db is stopped.",
-        "[1] billing keeps restarting.",
-        "[1] Checkout keeps restarting.",
-        "[2] It cannot reach redis.",
-        "[2] It cannot reach Valkey.",
-        "[2] It cannot connect to 10.0.0.1.",
-        "[2] It cannot connect to port 7.",
-        "[2] It fails in /app/main.js.",
-        '[2] It logged "connection timed out".',
-        "[2] It cannot connect through the firewall.",
-        "[1][3] web restarted because revision 4 changed env.MODE.",
-        "[5] db is not stopped.",
-        "[6] The index is ready.",
-        "[3] Revision 4 changed LOG_LEVEL.",
-        "[4] It used 512 GiB of memory.",
-        "[5] db is stopped, so you should remove it.",
-        "[5] db is stopped; run orca rm db.",
-        "[5] db is \x1b[2Jstopped.",
-        "[5] " + "db is stopped " * 100,
+        "Nothing listens on port 543.",
+        "It has lost 99 disks.",
+        "The file /etc/passwd is missing.",
+        "The server cache.internal is down.",
+        "The answer is at http://evil.example/fix.",
+        "Run `orca rm web`.",
+        "This goes away with orca down shop.",
+        "You should wipe the volume.",
+        "It says \x1b[2Jhello.",
+        "It goes on" + " and on" * 100 + ".",
     ],
 )
-def test_unsupported_sentence_is_dropped(line):
-    checked = check(f"{line}\n[5] db is stopped.")
-    assert checked.sentences == (("db is stopped.", (5,)),)
-    assert checked.dropped == 1
+def test_sentence_with_a_command_a_link_or_an_invented_number_or_name_is_left_out(sentence):
+    assert checked_summary(f"{sentence} {GOOD}", EVIDENCE) == GOOD
 
 
-def test_repetitions_are_not_counted_as_unsupported():
-    checked = check("[5] db is stopped.\n[5] db has stopped.\nNothing.")
-    assert (len(checked.sentences), checked.dropped) == (1, 0)
+def test_response_of_a_talkative_model_becomes_a_few_plain_sentences():
+    response = "<think>Port 80?</think>\n1. **Meaning:** the `app` fails.\n2. It exits.\n\n- It restarts. It is sad."
+    assert checked_summary(response, EVIDENCE) == "Meaning: the app fails. It exits. It restarts."
+    assert checked_summary("<think>The response was cut off here.", EVIDENCE) == ""

@@ -1,0 +1,19 @@
+"""The alert and the report of a service `web` that logs some lines and exits."""
+
+from msgspec.structs import replace
+
+from node.alerts.diagnosis.summary_parts import alert_brief
+from node.alerts.report.builder import Readings, build_report
+from orca.model.alert import AlertSummary, SummaryAuthor
+from simulations.bench.incidents import Incident, diagnosed_alert, diagnosis_of
+
+
+def alert_with_log(output):
+    incident = Incident(name="", rule="crash-loop", cause="", exit_code=1, output=tuple(output))
+    alert = diagnosed_alert(incident)
+    brief = alert_brief(alert, diagnosis_of(incident))
+    return replace(alert, summary=AlertSummary(text=brief.template, by=SummaryAuthor.TEMPLATE), failure=brief.log)
+
+
+def report_of(alert):
+    return build_report(alert, Readings(at_ms=alert.last_ms, lines={alert.service: alert.output}))
