@@ -77,6 +77,7 @@ nav:
       - cluster-toml.md
       - api.md
       - failover-reference.md
+      - updates-reference.md
       - storage-reference.md
       - backups-reference.md
       - ingress-reference.md
