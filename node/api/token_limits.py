@@ -201,8 +201,8 @@ LIMITS: Final = (
     Limit(
         Reach.OWN,
         "Monitoring",
-        "Read the status, history, logs, metrics, events, routes, certificates and quota of its projects; acknowledge, "
-        "resolve and silence their alerts; `doctor --if-lost` for them",
+        "Read the status, revisions, logs, metrics, events, routes, certificates and quota of its projects; "
+        "acknowledge, resolve and silence their alerts; `doctor --if-lost` for them",
     ),
     Limit(
         Reach.CHECKED,
@@ -418,7 +418,7 @@ LIMITS: Final = (
         Reach.DENIED,
         "Administration",
         "Changes to nodes, tokens, keys, CAs, quotas, shared domains, channels and alert rules; cluster backups, "
-        "volume moves and standbys, switchovers, and adopting a Compose project",
+        "volume moves and file standbys, switchovers, and adopting a Compose project",
         fields={ServiceSpec: "standby", StandbySpec: "to every_s max_pause_s"},
     ),
 )

@@ -57,11 +57,11 @@ def protection_warnings(state: ClusterState, specs: Sequence[ServiceSpec]) -> It
         elif spec.id in state.postgres:
             yield f"{display_name(spec.id)} no longer has `postgres`: its standbys are removed, and it cannot fail over"
         if spec.standby is not None and len(state.nodes) - len(witnesses(state)) < 2:
-            yield f"{display_name(spec.id)} has no standby until the cluster has a second node"
+            yield f"{display_name(spec.id)} has no file standby until the cluster has a second node"
         elif (to := spec.standby and spec.standby.to) and not any(
             to in {one.id, one.name} for one in state.nodes.values()
         ):
-            yield f"{display_name(spec.id)} asks for a standby on {to}, which is not a node; see `orca nodes`"
+            yield f"{display_name(spec.id)} asks for a file standby on {to}, which is not a node; see `orca nodes`"
 
 
 def _failover_warnings(state: ClusterState, specs: Sequence[ServiceSpec]) -> Iterator[str]:

@@ -170,11 +170,12 @@ def _held_call_notes(state: ClusterState, specs: Sequence[ServiceSpec]) -> Itera
 
         if spec.is_tunnel and not before.is_tunnel:
             reason = "as `ingress.tunnel` says" if spec.ingress.tunnel else "unless you set `ingress.tunnel: false`"
-            yield f"{name} is treated as a tunnel whose calls are those of clients, {reason}"
+            yield f"{name} is treated as a connector whose calls are those of clients, {reason}"
 
         held_before = open_networks(before, members_before) if before.holds_calls else {}
         if spec.holds_calls and (added := open_networks(spec, members).keys() - held_before.keys()):
             yield (
-                f"the replies of {name} to other projects and tunnels on network {', '.join(sorted(added))} wait for a "
-                "standby. Their open connections are reset once, and new ones come from a network's gateway address"
+                f"the replies of {name} to other projects and connectors on network {', '.join(sorted(added))} "
+                "wait for a standby. Their open connections are reset once, and new ones come from a network's gateway "
+                "address"
             )

@@ -22,8 +22,8 @@ _EXCLUDED_COMMANDS: Final = frozenset({"shell", "completion"})
 _CREDENTIAL_VARIABLES: Final = ("ORCA_TOKEN", "ORCA_TOKEN_FILE", "ORCA_CA")
 _HOW: Final = (
     "Enter any command without the leading `orca`. Tab completes services, replicas, nodes, revisions and "
-    "secrets, `?` after a command or a space shows help, and Ctrl-R searches the history. A sentence that is not a "
-    "command, and any line that ends in `?`, is passed to `ask`. `>` and `>>` write the output to a file.\n\n"
+    "secrets, `?` after a command or a space shows help, and Ctrl-R searches earlier commands. A sentence that is "
+    "not a command, and any line that ends in `?`, is passed to `ask`. `>` and `>>` write the output to a file.\n\n"
     "\b\nFor example:\n"
     "  watch status\n"
     "  logs web | grep error | tail 5\n"

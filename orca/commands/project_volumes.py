@@ -77,7 +77,9 @@ async def _request_deletion(client: NodeClient, volume: VolumeView, deletable: C
     # A standby goes only with the volume itself. If that is in use, the node rejects its removal and says why.
     while (latest := await _current(client, volume)) and latest.standby and latest.is_orphan:
         if kept := [name for name in latest.standby.volumes if name not in deletable]:
-            raise ConflictError(f"its standby on {latest.standby.target} also has a copy of {kept[0]}, which is kept")
+            raise ConflictError(
+                f"its file standby on {latest.standby.target} also has a copy of {kept[0]}, which is kept"
+            )
         await calls.change(volume.project, volume.name, "standby/remove", VolumeRequest(source=latest.standby.source))
     reply = await calls.remove(volume.project, volume.name)
     if reply.volume is not None and any(leftover.path for leftover in reply.volume.leftovers):

@@ -110,9 +110,9 @@ def _rollout_condition(service: ServiceView) -> Condition | None:
     # Its alert takes a few seconds longer, and until then the count of services would contradict that of replicas.
     updated = (replica for replica in _wanted_replicas(service) if replica.revision == rollout.revision)
     if not service.degraded and any(map(_is_failing, updated)):
-        return Condition("updating", "Update failing", Tone.WARN)
+        return Condition("updating", "Rollout failing", Tone.WARN)
 
-    label = "Rolling back" if rollout.is_way_back else "Updating"
+    label = "Rolling back" if rollout.is_way_back else "Rolling out"
     if service.is_job and any(replica.phase is Phase.RUNNING for replica in service.allocations):
         label = "Running"
     return Condition("updating", label, Tone.INFO)

@@ -34,6 +34,6 @@ def find_standby_faults(spec: ServiceSpec) -> Iterator[Fault]:
     if spec.runtime is RuntimeKind.WASM:
         yield Fault("standby", "a Wasm service cannot be paused for a consistent copy", "backup")
     elif spec.is_global or spec.is_job:
-        yield Fault("standby", "a job or global service cannot have a standby", "backup")
+        yield Fault("standby", "a job or global service cannot have a file standby", "backup")
     elif not written_volumes(spec) or all(one.shared or not one.is_data for one in spec.mounts):
         yield Fault("standby", "the service has no volume of its own to copy", 'volumes = ["data:/data"]')

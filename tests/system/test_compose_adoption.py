@@ -120,7 +120,7 @@ def test_project_removed_while_its_host_is_off_keeps_its_data_and_declared_stand
     host.cut_power()
     cluster.wait_for_members()
     down = first.orca("down", "storage", "--yes").good()
-    assert f"kept volume storage/writer-notes on {host.name}, with a standby on {first.name}" in down.out
+    assert f"kept volume storage/writer-notes on {host.name}, with a file standby on {first.name}" in down.out
     cluster.power_on(host)
     wait_for(lambda: not cluster.replicas("storage/writer"), "the host runs no removed replica")
     deploy(first, {"writer": writer})

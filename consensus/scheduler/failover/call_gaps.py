@@ -90,13 +90,13 @@ class CallGaps:
 
 def _tunnel_gaps(tunnel: ServiceSpec, apps: Sequence[ServiceSpec]) -> Iterator[ProtectionGap]:
     """The rules see only the calls that cross the bridge of a network."""
-    problem = f"the replies through the tunnel {tunnel.name} are not held"
+    problem = f"the replies through the connector {tunnel.name} are not held"
     shares_namespace = _namespace_of(tunnel) in map(_namespace_of, apps)
     if shares_namespace or network_of(tunnel).mode in {"host", "bridge"}:
         yield ProtectionGap(
             kind=GapKind.CALL,
             problem=f"{problem}, because it shares the network of {'an app' if shares_namespace else 'its host'}",
-            fix="remove `network_mode`, and let the tunnel call the app by its service name",
+            fix="remove `network_mode`, and let the connector call the app by its service name",
         )
     elif not tunnel.is_tunnel:
         yield ProtectionGap(kind=GapKind.CALL, problem=problem, fix=DEPLOY_AGAIN)

@@ -120,7 +120,7 @@ def admit_unless_relay(user: str, process: Process) -> LocalClient:
         denial = f"the connection comes from {process.name!r}, which serves others on port {port} and may be a proxy"
         return LocalClient(user=user, denial=denial, is_relay=True, is_provisional=exposure.network_port is None)
     if process.name == "ssh":  # it connects to a local port only for `-R`
-        return LocalClient(user=user, denial="the connection comes from an SSH tunnel", is_relay=True)
+        return LocalClient(user=user, denial="the connection is forwarded by SSH", is_relay=True)
 
     program = f"{process.name!r} of {user}"
     doubt = f"was connected to {exposure.remote_peer}" if exposure.remote_peer else ""

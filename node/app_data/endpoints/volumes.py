@@ -105,10 +105,10 @@ class VolumeAdminEndpoints:
     async def set_standby(self, call: Call[NoQuery, StandbyRequest]) -> VolumeChangeReply:
         return await self.volumes.set_standby(_volume(call), call.body, call.author)
 
-    @_action("standby/remove", "remove_standby", "Remove a volume's standby and delete its copy", VolumeRequest)
+    @_action("standby/remove", "remove_standby", "Remove a volume's file standby and delete its copy", VolumeRequest)
     async def remove_standby(self, call: Call[NoQuery, VolumeRequest]) -> VolumeChangeReply:
         return await self.volumes.remove_standby(_volume(call), call.body, call.author)
 
-    @_action("promote", "promote_standby", "Start from the standby of a volume whose node is lost", VolumeRequest)
+    @_action("promote", "promote_standby", "Start from the file standby of a volume whose node is lost", VolumeRequest)
     async def promote_standby(self, call: Call[NoQuery, VolumeRequest]) -> VolumeChangeReply:
         return await self.volumes.promote(_volume(call), call.body, call.author)

@@ -145,7 +145,7 @@ class VolumeOperations:
         if target is None:
             target, reason = choose_target(self._context.replica.situation(), group)
         if target is None:
-            raise ConflictError(f"no node can keep a standby of volume {volume}: {reason}")
+            raise ConflictError(f"no node can keep a file standby of volume {volume}: {reason}")
         self._check_copy(group, target)
         try:  # a retried proposal that is always rejected would flood the audit log
             require_copyable(state, volume, group.node, target)
@@ -189,7 +189,7 @@ class VolumeOperations:
                 hint=f"move it instead: `orca volume move {volume} --to {standby.target_name}`",
             )
         if group is not None and (refusal := target_refusal(situation, group, standby.target)):
-            raise ConflictError(f"cannot promote the standby of volume {volume}: {refusal}")
+            raise ConflictError(f"cannot promote the file standby of volume {volume}: {refusal}")
         added = added_volumes(state, standby)
         command = PromoteStandby(
             **self._proposer.stamp(by, request.request_id),
@@ -203,7 +203,7 @@ class VolumeOperations:
             "reconnects, and those writes are lost too; power it off to end that. When it is back, it sets its data "
             "aside, and `orca volume ls` shows how long it wrote"
         )
-        lacking = (f"the standby lacks volume {one.label}, so its services stay blocked" for one in added)
+        lacking = (f"the file standby lacks volume {one.label}, so its services stay blocked" for one in added)
         return self._reply(volume, (*lacking, *(() if is_lost else (warning,))))
 
     async def _source_lacks_data(self, standby: StandbyRecord) -> bool:
@@ -341,7 +341,7 @@ class VolumeOperations:
         if group is None:
             raise NotFoundError(f"volume {volume} is not on {source}; it is on {names}")
         if node not in state.nodes:
-            raise ConflictError(f"volume {volume} was lost with its node; restore it, or promote its standby")
+            raise ConflictError(f"volume {volume} was lost with its node; restore it, or promote its file standby")
         return group
 
     def _check_copy(self, group: VolumeGroup, target: NodeId) -> None:
@@ -360,9 +360,9 @@ class VolumeOperations:
         ]
         if len(found) > 1:
             names = ", ".join(one.source_name for one in found)
-            raise ConflictError(f"volume {volume} has standbys for {names}", hint="choose one with --from NODE")
+            raise ConflictError(f"volume {volume} has file standbys for {names}", hint="choose one with --from NODE")
         if not found:
-            raise NotFoundError(f"volume {volume} has no standby")
+            raise NotFoundError(f"volume {volume} has no file standby")
         return found[0]
 
     def _not_found(self, volume: str) -> NotFoundError:
@@ -379,7 +379,7 @@ class VolumeOperations:
 
 def _declared_by(service: ServiceId) -> ConflictError:
     return ConflictError(
-        f"this standby follows the `standby` setting of {display_name(service)}",
+        f"this file standby follows the `standby` setting of {display_name(service)}",
         hint="change or remove that setting, and deploy",
     )
 

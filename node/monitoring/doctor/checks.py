@@ -372,7 +372,7 @@ def _local_access_findings(reports: Sequence[NodeReport]) -> Iterator[Finding]:
             yield Finding(
                 severity=Severity.WARNING,
                 subject=report.name,
-                message="local programs that need no API token might be tunnels or proxies: "
+                message="local programs that need no API token might be proxies or port forwarders: "
                 + "; ".join(report.possible_relays),
                 mend="if one passes on the requests of others, stop it, check `orca audit`, and use "
                 "`orca domain dashboard`; `[api] trust_loopback = false` makes the API's port require a token",

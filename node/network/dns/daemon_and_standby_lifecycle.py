@@ -127,7 +127,7 @@ class DnsService:
             self._standby.dismiss()
 
     async def _arm_standby(self, sockets: DnsSockets) -> None:
-        with self._reporting("start the DNS standby"):
+        with self._reporting("start the fallback DNS server"):
             await self._standby.arm(sockets)
 
     async def _keep_redirect(self) -> None:

@@ -53,7 +53,7 @@ class GitPushEndpoints:
     async def advertise_push(self, call: Call[PushQuery, NoBody]) -> Response:
         if call.query.service != SERVICE:
             raise InvalidRequestError(
-                "fetching is not supported: a node deploys what is pushed and keeps no history",
+                "fetching is not supported: a node deploys what is pushed and keeps no branches",
                 hint="fetch from your own git remote",
             )
         said = await self.pushes.advertise(ProjectName(call.path["project"]), is_sha256=_is_sha256(call.request))

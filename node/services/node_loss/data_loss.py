@@ -172,7 +172,7 @@ def _lost_volume(scenario: Scenario, volume: str, path: str, writers: list[Servi
     elif any(one.is_global for one in writers):
         fix = _BACKUP_FIX
     elif any(one.target in scenario.remaining for one in standbys_of(scenario.state, (volume,), scenario.node)):
-        fix = f"refresh its standby more often: `orca volume standby {volume} --every TIME`"
+        fix = f"refresh its file standby more often: `orca volume standby {volume} --every TIME`"
     else:
         fix = fallback_fix(scenario, volume)
     return LossImpact(

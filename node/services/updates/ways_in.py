@@ -29,7 +29,7 @@ def gate_obstacles(state: ClusterState, nodes: Mapping[NodeId, NodeFacts], specs
         obstacles += _port_obstacles(spec, nodes)
         obstacles += _network_obstacles(spec, outsiders)
         if spec.is_tunnel or acts_as_tunnel(spec):
-            obstacles.append(f"{spec.name} is a tunnel that brings clients past the ingress; {_USE_INGRESS}")
+            obstacles.append(f"{spec.name} is a connector that brings clients past the ingress; {_USE_INGRESS}")
         if uses_engine_socket(spec):
             obstacles.append(f"{spec.name} can start containers through the Docker socket; remove the socket's mount")
 

@@ -133,20 +133,20 @@ async def _move_volume(session: Session, name: str, **values: Any) -> int:
     _FROM,
     option("--every", type=_DURATION, help="Time between refreshes (default: 5m)."),
     option("--max-pause", type=_DURATION, help="Longest pause of the writers (default: 30s)."),
-    option("--off", is_flag=True, help="Remove the standby and delete its copy."),
+    option("--off", is_flag=True, help="Remove the file standby and delete its copy."),
     *_WAIT,
-    confirm=lambda name, off, **_: f"Delete the standby copy of {name}?" if off else "",
+    confirm=lambda name, off, **_: f"Delete the file standby of {name}?" if off else "",
     examples=["orca volume standby shop/data --to n2 --every 1m"],
 )
 async def _keep_standby(session: Session, name: str, **values: Any) -> int:
-    """Keep a consistent copy on another node, and refresh it now."""
+    """Keep a file standby on another node, and refresh it now."""
     _check_options(values, alone="off")
     return await _change(session, name, _standby, values)
 
 
 @volume_command.subcommand("promote", _NAME, _FROM, *_WAIT, examples=["orca volume promote shop/data"])
 async def _promote_standby(session: Session, name: str, **values: Any) -> int:
-    """Start from the standby copy after the volume's node is lost.
+    """Start from the file standby after the volume's node is lost.
 
     Writes since the last refresh are lost.
     """
@@ -314,14 +314,16 @@ async def _standby(client: "NodeClient", console: "Console", volume: "VolumeView
     if values["off"]:
         reply = await calls.change(volume.project, volume.name, "standby/remove", VolumeRequest(source=source))
         left = await wait_for_volume(client, reply.volume or volume, is_cleaned_up, CLEANUP_S)
-        return _report(console, reply, left, f"removed the standby of volume {volume.id}")
+        return _report(console, reply, left, f"removed the file standby of volume {volume.id}")
     request = StandbyRequest(
         to=values["to"], source=source, interval_s=values["every"], pause_max_s=values["max_pause"]
     )
     reply = await calls.change(volume.project, volume.name, "standby", request)
     if values["detach"]:
-        return _report(console, reply, reply.volume, f"refreshing the standby of {volume.id}; see `orca volume ls`")
-    console.note(f"refreshing the standby of {volume.id}")
+        return _report(
+            console, reply, reply.volume, f"refreshing the file standby of {volume.id}; see `orca volume ls`"
+        )
+    console.note(f"refreshing the file standby of {volume.id}")
     latest = await wait_for_volume(
         client,
         reply.volume or volume,
@@ -330,18 +332,18 @@ async def _standby(client: "NodeClient", console: "Console", volume: "VolumeView
     )
     standby = None if latest is None else latest.standby
     if standby is None:
-        raise OrcaError(f"the standby of volume {volume.id} was removed meanwhile")
+        raise OrcaError(f"the file standby of volume {volume.id} was removed meanwhile")
     if standby.is_pending or standby.failure or standby.data_at_ms is None:
         reason = "timed out" if standby.is_pending else standby.failure
         raise OrcaError(
-            f"the standby on {standby.target} is not refreshed: {reason}",
+            f"the file standby on {standby.target} is not refreshed: {reason}",
             hint=f"Orca keeps trying; to stop it, run `orca volume standby {volume.id} --off`",
         )
     return _report(
         console,
         reply,
         latest,
-        f"{standby.target} has a standby of {', '.join(standby.volumes)} as of {time_text(standby.data_at_ms)}",
+        f"{standby.target} has a file standby of {', '.join(standby.volumes)} as of {time_text(standby.data_at_ms)}",
         f"it is refreshed every {format_duration(standby.interval_s)}; this refresh paused the writers for "
         f"{standby.pause_ms / 1000:.1f}s",
     )

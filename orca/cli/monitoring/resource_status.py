@@ -65,7 +65,7 @@ def _summary(service: ServiceView, observation: Observation, console: Console) -
         "State": state.text,
         "Ready": f"{service.ready}/{service.replicas}",
         "Workload": f"{service.workload} ({service.runtime.value})",
-        "Revision": f"{service.revision}" + (f", updated {age} ago" if age else ""),
+        "Revision": f"{service.revision}" + (f", changed {age} ago" if age else ""),
         "Rollout": ": ".join(filter(None, ("paused" if rollout.is_paused else rollout.state.value, rollout.message))),
         "Restore": service.restore,
         "Waiting": service.blocked,

@@ -61,7 +61,7 @@ async def ps_command(session: Session, names: tuple[str, ...], with_ended: bool)
     "stats",
     argument("names", nargs=-1, metavar="[SERVICE|REPLICA]...", shell_complete=complete_target),
     option("--watch", "-w", "is_watched", is_flag=True, help="Refresh every 2 seconds."),
-    option("--since", "since_s", type=Duration(), help="Show the history for this period, such as 10m, 1h or 7d."),
+    option("--since", "since_s", type=Duration(), help="Show the usage over this period, such as 10m, 1h or 7d."),
     option("--nodes", "is_of_nodes", is_flag=True, help="With --since: show nodes instead of replicas."),
     option("--traffic", "is_of_services", is_flag=True, help="With --since: show each service's proxy traffic."),
     more=(

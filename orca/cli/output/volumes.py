@@ -79,7 +79,7 @@ def _notes(volume: VolumeView) -> list[str]:
     if volume.move is not None and not volume.move.phase.is_over:
         notes.append(progress_text(volume.move))
     if volume.standby is not None and volume.standby.failure:
-        notes.append(f"the last standby refresh failed: {volume.standby.failure}")
+        notes.append(f"the last refresh of its file standby failed: {volume.standby.failure}")
     if volume.split:
         notes.append(f"it {volume.split}")
     return notes
@@ -160,7 +160,7 @@ def outcome_lines(move: VolumeMoveView) -> list[str]:
     """Describe a move whose target owns the volumes."""
     names = ", ".join(move.volumes)
     if move.is_promotion and move.data_at_ms is not None:
-        return [f"promoted the standby of {names} on {move.target}", f"it has {_loss_text(move, move.data_at_ms)}"]
+        return [f"promoted the file standby of {names} on {move.target}", f"it has {_loss_text(move, move.data_at_ms)}"]
     size = format_bytes(move.total_bytes)
     moved = f"moved {names} ({size}) from {move.source} to {move.target}"
     return [moved] if move.phase is MovePhase.DONE else [f"{move.target} owns {names}"]

@@ -99,7 +99,7 @@ async def _load_as_deployed(client: NodeClient, paths: Sequence[str], options: F
         new, former = next(iter(kept.items()))
         raise ConflictError(
             f"these services are deployed as project {former}; as {new} they would start with empty volumes",
-            hint=f"use `-p {former}` to update the deployed project, or `-p {new}` to create a second one",
+            hint=f"use `-p {former}` to change the deployed project, or `-p {new}` to create a second one",
         )
     loaded = await _load(client, paths, replace(options, compose=replace(options.compose, kept=kept)))
     warnings = (

@@ -22,7 +22,7 @@ MARKS: Final = {
 }
 WORDS: Final = {
     ChangeAction.CREATE: "would be created",
-    ChangeAction.UPDATE: "would be updated",
+    ChangeAction.UPDATE: "would be changed",
     ChangeAction.REMOVE: "would be removed",
     ChangeAction.NOTHING: "unchanged",
 }
@@ -40,7 +40,7 @@ def plan(reply: "PlanReply", console: "Console") -> None:
             console.line(line, "red")
     counts = {action: sum(one.action is action for one in reply.services) for action in ChangeAction}
     console.line(
-        f"{counts[ChangeAction.CREATE]} to create, {counts[ChangeAction.UPDATE]} to update, "
+        f"{counts[ChangeAction.CREATE]} to create, {counts[ChangeAction.UPDATE]} to change, "
         f"{counts[ChangeAction.REMOVE]} to remove, {counts[ChangeAction.NOTHING]} unchanged; nothing was changed",
         "bold",
     )

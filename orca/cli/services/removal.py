@@ -155,7 +155,7 @@ def _show_remains(outcome: "DownOutcome", console: "Console", *, is_after_deleti
         what = f"host path {volume.path}" if volume.path else f"volume {volume.id}"
         if is_after_deletion and volume.docker_name:
             what += f" (Docker volume {volume.docker_name})"
-        standby = f", with a standby on {volume.standby.target}" if volume.standby else ""
+        standby = f", with a file standby on {volume.standby.target}" if volume.standby else ""
         console.line(clean(f"kept {what}{f' on {nodes}' if nodes else ''}{standby}"))
     for secret in kept.secrets:
         console.line(f"kept secret {secret}")

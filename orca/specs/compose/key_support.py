@@ -31,5 +31,5 @@ DEPLOY_KEYS: Final = ("mode", "replicas", "resources", "update_config", "placeme
 
 DEPLOY_IGNORED: Final = {
     "endpoint_mode": "Orca's proxy and DNS balance traffic across replicas",
-    "rollback_config": "a failed update stops and the old replicas keep serving",
+    "rollback_config": "a failed rollout stops and the old replicas keep serving",
 }

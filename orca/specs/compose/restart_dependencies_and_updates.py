@@ -33,7 +33,7 @@ UPDATE_KEYS: Final = ("parallelism", "delay", "order", "failure_action")
 
 UPDATE_IGNORED: Final = {
     "monitor": "a replica counts as healthy once its probes pass",
-    "max_failure_ratio": "one failed replica stops the update",
+    "max_failure_ratio": "one failed replica stops the rollout",
 }
 
 _ON_FAILURE: Final = re.compile(r"on-failure(?::([0-9]{1,9}))?")
@@ -144,7 +144,7 @@ def _update_fields(update: Item | None, replicas: int, *, publishes: bool) -> di
             plain["order"] = order
         if (action := table.get("failure_action")) is not None:
             if action.choice({"pause": False, "rollback": False, "continue": True}):
-                action.ignore("a failed update stops, as with `pause`")
+                action.ignore("a failed rollout stops, as with `pause`")
             plain["auto_rollback"] = action.node.value == "rollback"
         if (delay := table.read("delay", Item.duration, None)) is not None:
             plain["min_healthy_time_s"] = delay

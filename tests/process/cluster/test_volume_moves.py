@@ -38,7 +38,7 @@ def test_wasm_volume_moves_and_is_removed_and_bad_requests_change_nothing(monkey
             (("rm", "notes", "--to", "n2"), 2, "--to applies only to"),
             (("standby", "notes", "--every", "often"), 2, "--every"),
             (("standby", "notes"), 4, "cannot be paused"),
-            (("promote", "notes"), 3, "has no standby"),
+            (("promote", "notes"), 3, "has no file standby"),
         ):
             done = second.cli("volume", *args)
             assert (done.code, text in done.err) == (code, True), done

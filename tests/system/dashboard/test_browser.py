@@ -258,7 +258,7 @@ def test_deploy_break_read_the_alert_and_roll_back(bed, page):
     page.see("tr", "shop.localhost", "Serving")
 
     crash = "echo 'FATAL: DATABASE_URL is not set' >&2; exit 3"
-    deploy_in_browser(page, bed.service_file("shop", crash, settings), "Update", "DATABASE_URL")
+    deploy_in_browser(page, bed.service_file("shop", crash, settings), "Change", "DATABASE_URL")
     page.see(".page-header", "Degraded")
     page.click("Overview", within="aside")
     page.see(".tile", "Replicas", "2/3", "1 failing")
@@ -335,7 +335,7 @@ def test_limited_deployer_manages_a_project_its_secrets_and_its_toml(bed, page):
     page.see(".plan", "Unchanged")
     page.replace("textarea", "draft", "live")
     page.click("Preview plan")
-    page.see(".plan", "Update", "live")
+    page.see(".plan", "Change", "live")
     assert page.texts(".change .key") == ["env.MODE"]
     page.click("Deploy")
     page.confirm("Deploy")
@@ -427,7 +427,7 @@ def test_runs_are_nested_and_a_service_without_a_ready_replica_is_down(bed, admi
 def test_canary_is_promoted(bed, admin):
     settings = 'replicas = 2\nport = 8080\n[service.deploy]\nstrategy = "canary"\n[service.env]\nRELEASE = '
     bed.deploy("api", extra=settings + '"1"')
-    deploy_in_browser(admin, bed.service_file("api", extra=settings + '"2"'), "Update", "RELEASE")
+    deploy_in_browser(admin, bed.service_file("api", extra=settings + '"2"'), "Change", "RELEASE")
     admin.see(".page-header", "Awaiting promotion")
     admin.click("Promote")
     admin.confirm("Promote")

@@ -194,7 +194,7 @@ def test_condition_names_the_worst_that_is_true():
     updating = {"ready": 0, "rollout": replace(healthy.rollout, state=RolloutState.PROGRESSING)}
     crashed = replace(healthy.allocations[-1], phase=Phase.BACKOFF, is_ready=False)
     for changes, expected in (
-        (updating, ("updating", "Updating", False)),
+        (updating, ("updating", "Rolling out", False)),
         (updating | {"allocations": (crashed,)}, ("updating", "Down", True)),
         ({}, ("healthy", "Healthy", False)),
         ({"replicas": 2}, ("degraded", "Partly ready", True)),

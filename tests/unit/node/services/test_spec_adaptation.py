@@ -136,7 +136,7 @@ def test_deploy_marks_held_services_and_tunnels_once_every_node_is_upgraded(worl
     state = FailoverWorld.running(schema=6).state
     (spec,) = with_held_calls(state, (written,))
     assert (spec.holds_calls, spec.is_tunnel) == marks
-    assert ("treated as a tunnel" in "".join(adaptation_notes(state, [spec]))) == spec.is_tunnel
+    assert ("treated as a connector" in "".join(adaptation_notes(state, [spec]))) == spec.is_tunnel
 
     plain = replace(written, project="other", failover=None)
     assert with_held_calls(state, (plain,)) == (plain,)

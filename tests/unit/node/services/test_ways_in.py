@@ -36,7 +36,7 @@ def obstacles(world, spec):
         ({"network_mode": "host"}, "network_mode: host"),
         ({"network_mode": "bridge"}, "network_mode: bridge"),
         ({"volumes": ["/var/run/docker.sock:/var/run/docker.sock"]}, "Docker socket"),
-        ({"image": "cloudflare/cloudflared"}, "tunnel"),
+        ({"image": "cloudflare/cloudflared"}, "connector"),
     ],
 )
 def test_each_way_past_the_ingress_is_named(world, keys, words):

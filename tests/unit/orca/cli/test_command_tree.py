@@ -218,7 +218,7 @@ def test_every_removal_asks_or_has_its_own_question(path):
         ),
         ("backup restore data.age shop/data --overwrite", "This cannot be undone. Replace the files of shop/data?"),
         ("backup restore --volume shop/data", ""),
-        ("volume standby data --off", "Delete the standby copy of data?"),
+        ("volume standby data --off", "Delete the file standby of data?"),
         ("volume standby data", ""),
     ],
 )

@@ -204,7 +204,7 @@ def test_plan_shows_each_field_and_its_effect() -> None:
     nothing = ServicePlan(service=ServiceId("shop/api"), action=ChangeAction.NOTHING)
     plan_diff.plan(PlanReply(observation=OBSERVATION, services=(update, nothing)), console)
     assert lines_of(console) == [
-        "~ web would be updated",
+        "~ web would be changed",
         "    ~ replicas: 1 → 3",
         '    + env.A: "1"',
         '    - env.B: "2"',
@@ -217,7 +217,7 @@ def test_plan_shows_each_field_and_its_effect() -> None:
         "    1 replica cannot be placed: no node has 64 GiB of memory free",
         "",
         "= shop/api unchanged",
-        "0 to create, 1 to update, 0 to remove, 1 unchanged; nothing was changed",
+        "0 to create, 1 to change, 0 to remove, 1 unchanged; nothing was changed",
     ]
 
 

@@ -72,7 +72,10 @@ async def test_standby_and_set_aside_data_go_with_the_volume():
     ("fields", "reason"),
     [
         ({"standby": standby("shop/data"), "is_orphan": False}, "it is in use"),
-        ({"standby": standby("shop/data", "shop/srv")}, "its standby on n2 also has a copy of shop/srv, which is kept"),
+        (
+            {"standby": standby("shop/data", "shop/srv")},
+            "its file standby on n2 also has a copy of shop/srv, which is kept",
+        ),
     ],
 )
 async def test_standby_stays_if_anything_in_it_does_and_other_volumes_are_still_deleted(fields, reason):

@@ -12,7 +12,7 @@ import { diff } from "./diff.js";
 export const JSON_TYPE = "application/json";
 const ACTIONS = {
   create: { label: "Create", tone: "good" },
-  update: { label: "Update", tone: "warn" },
+  update: { label: "Change", tone: "warn" },
   remove: { label: "Remove", tone: "bad" },
   nothing: { label: "Unchanged", tone: "muted" },
 };

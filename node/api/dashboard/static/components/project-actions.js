@@ -64,7 +64,7 @@ function confirmRemove(project, services) {
   openDialog({
     title: `Remove project ${project}?`,
     body: () => [
-      el("p", "All its services are removed, with their routes and revision history:"),
+      el("p", "All its services are removed, with their routes and revisions:"),
       names(services),
       el("p", "This cannot be undone. Volumes and secrets are kept."),
     ],

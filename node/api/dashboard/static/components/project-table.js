@@ -42,7 +42,7 @@ const COLUMNS = [
   { title: "Services", kind: "wide", cell: (project) => el("span.clamp", serviceNames(project)) },
   { title: "Ready", kind: "number wide", cell: ({ counts }) => `${counts.ready}/${counts.replicas}` },
   {
-    title: "Updated",
+    title: "Changed",
     kind: "number wide",
     sort: (project) => -project.updated_at_ms,
     cell: (project) => time(project.updated_at_ms),

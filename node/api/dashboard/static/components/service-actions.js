@@ -75,7 +75,7 @@ export function confirmRollback(id, revision) {
 function confirmRemove(service) {
   openDialog({
     title: `Remove ${serviceName(service.id)}?`,
-    body: () => el("p", "Its replicas stop, and its routes and revision history are deleted. This cannot be undone."),
+    body: () => el("p", "Its replicas stop, and its routes and revisions are deleted. This cannot be undone."),
     confirm: "Remove",
     done: `Removed ${serviceName(service.id)}`,
     isDestructive: true,

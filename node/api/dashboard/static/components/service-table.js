@@ -56,7 +56,7 @@ const COLUMNS = [
     cell: (one) => (one.routes.length > 0 ? el("span.clamp", routeLinks(one.routes)) : none()),
   },
   { title: "Restarts", kind: "number wide", sort: (one) => one.restarts, cell: (one) => one.restarts },
-  { title: "Updated", kind: "number wide", sort: (one) => -one.updated_at_ms, cell: (one) => time(one.updated_at_ms) },
+  { title: "Changed", kind: "number wide", sort: (one) => -one.updated_at_ms, cell: (one) => time(one.updated_at_ms) },
 ];
 
 export const serviceTable = (services, whenEmpty) => table(COLUMNS, services, whenEmpty, { nested: shownRuns });

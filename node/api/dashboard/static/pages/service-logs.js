@@ -60,7 +60,7 @@ export const LogsTab = component(["service", "spec"], (props) => {
         filterSelect("replica", "Replica", [["", "All replicas"], ...replicas]),
         filterCheckbox("previous", "Replaced replicas"),
         button(frozen.value ? "Follow" : "Pause", () => (frozen.value = frozen.value ? null : logs.lines)),
-        button("Search history", () => navigate(logsLink({ scope: props.service.id, q: search.value }))),
+        button("Search stored logs", () => navigate(logsLink({ scope: props.service.id, q: search.value }))),
         button("Download", () => downloadLines(props.service.name, found.value)),
       ),
       logs.error && errorBox(logs.error),
