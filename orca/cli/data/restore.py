@@ -27,7 +27,7 @@ if TYPE_CHECKING:
         metavar="[N]",
         help="Return to just before the last deploy, or deploy N.",
     ),
-    option("--undo", "is_undo", is_flag=True, help="Bring back what the last restore replaced."),
+    option("--undo", "is_undo", is_flag=True, help="Bring back what the last restore or update replaced."),
     option("--list", "is_list", is_flag=True, help="List the snapshots and show the last restore."),
     option("--cancel", "is_cancel", is_flag=True, help="End a running restore with the data from before it."),
     option(
