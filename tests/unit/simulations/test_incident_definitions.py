@@ -11,7 +11,7 @@ from simulations.bench.system.incidents.services import service_file
 from simulations.bench.system.questions import scenario
 from simulations.bench.system.questions.question import load_questions
 
-SIZES = {"development": 22, "held_out": 22, "everyday": 8, "while_running": 8, "on_call": 20}
+SIZES = {"development": 22, "held_out": 22, "everyday": 8, "while_running": 8, "on_call": 20, "unseen": 30}
 
 
 def check_services(project, services, images):
@@ -42,3 +42,12 @@ def test_questions_load_and_reject_an_empty_answer(name):
     assert len(questions) == 20
     assert sum(bool(question.earlier) for question in questions) == 4
     assert all(question.problems({"statements": [{"text": ""}]}) for question in questions)
+
+
+def test_unseen_sets_say_what_a_good_result_is():
+    incidents, _ = load_set("unseen")
+    assert all(incident.truth and incident.fixes for incident in incidents)
+
+    questions = load_questions("unseen")
+    assert len({question.text for question in questions}) == 30
+    assert all(question.good for question in questions)

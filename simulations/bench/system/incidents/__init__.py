@@ -11,6 +11,10 @@ generalizes, so do not read it or tune on it. The prompts for accounts are tuned
 `held_out` and `while_running`. The `on_call` set is labelled by reading what `--record` writes, because the scores
 do not show whether an alert names the right change or proposes a useful fix.
 
+The `unseen` set is labelled in the same way, for its summaries and offered fixes. One Orca command cures 18 of its 30
+incidents, and none cures the other 12. It measures a finished change once, so do not read it or its recordings before
+then.
+
 The root service is the one that an operator has to change or start to end the incident.
 
 `multi_host` has the incidents that need three hosts. `healthy_hour` checks that a healthy project raises no alert.

@@ -13,6 +13,7 @@ SETS = {
     "everyday": "simulations.bench.system.incidents.everyday.incidents",
     "while_running": "simulations.bench.system.incidents.while_running.incidents",
     "on_call": "simulations.bench.system.incidents.on_call.incidents",
+    "unseen": "simulations.bench.system.incidents.unseen.incidents",
 }
 DEADLINE = "15s"
 """Rollout deadline of a faulty deploy. Working deploys keep the default, because the host may be busy."""

@@ -8,6 +8,7 @@ SET_MODULES = {
     "development": "simulations.bench.system.questions.development",
     "held_out": "simulations.bench.system.questions.held_out",
     "on_call": "simulations.bench.system.questions.on_call",
+    "unseen": "simulations.bench.system.questions.unseen",
 }
 
 DB = r"\b(db|postgres)\b"
