@@ -19,6 +19,7 @@ from consensus.state.commands import (
 )
 from consensus.state.handlers.notifications import CLAIM_MS
 from consensus.state.records import NotificationRecord, notification_key
+from consensus.state.schema_gates import SchemaGate
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
 from orca.model.event import Severity
 from orca.model.ids import ChannelName, NodeId, SecretId
@@ -103,6 +104,17 @@ def test_address_stays_as_long_as_a_channel_needs_it() -> None:
     assert "the channel ops" in kept.message
     cluster.apply(RemoveChannel(channel=OPS, **cluster._stamp()))
     assert not cluster.apply(DeleteSecrets(secrets=(URL,), **cluster._stamp())).error
+
+
+def test_only_a_channel_that_is_added_after_the_upgrade_gets_summaries():
+    cluster = Told()
+    cluster.state.nodes.clear()  # they support only the first schema
+    cluster.state.schema = SchemaGate.CHANNEL_SUMMARIES - 1
+    cluster.put_channel("old")
+    cluster.state.schema = SchemaGate.CHANNEL_SUMMARIES
+    cluster.put_channel("old", severity=Severity.ERROR)
+    cluster.put_channel("new")
+    assert [cluster.state.channels[name].gets_summaries for name in ("old", "new")] == [False, True]
 
 
 def test_updated_channel_keeps_its_creator_and_delivery_state() -> None:

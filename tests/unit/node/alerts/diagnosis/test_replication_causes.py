@@ -2,7 +2,6 @@
 
 import pytest
 from msgspec.structs import replace
-from node.alerts.summaries.decisive_line import candidate_lines
 
 from node.alerts.diagnosis.driver import Situation
 from node.alerts.diagnosis.root_cause import diagnose
@@ -96,7 +95,6 @@ async def test_alert_names_replication_and_proposes_nothing_about_the_app():
     found = await diagnosed(HELD, SURGE, view_with(**TIMED_OUT))
     assert "probably because replication stalled" in found.summary.text
     assert all(evidence.kind is not EvidenceKind.LOG for evidence in found.evidence)
-    assert candidate_lines(replace(found, output=("the cache is cold",)), found.summary.text) == ()
 
     view = api().view
     own = replace(found, service=view.id, root_service=view.id, rule=AlertRule.UNHEALTHY)

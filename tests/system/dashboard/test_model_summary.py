@@ -1,4 +1,4 @@
-"""The real language model adds to the headline of Isso's broken release, on a host that reaches only its registry."""
+"""The real language model summarizes Isso's broken release, on a host that reaches only its registry."""
 
 import os
 import re
@@ -21,8 +21,7 @@ pytestmark = [pytest.mark.nightly, pytest.mark.alone, pytest.mark.browser, pytes
 ERROR = "unable to open database file"
 CHANGED_FILE = "isso.cfg"
 CREATE_DATABASE = "touch $(sed -n 's/^dbpath = //p' /config/isso.cfg)"
-"""The headline has the change and one error. This command logs another, so that the model has something to add."""
-MISSING_DIRECTORY = "/no/such/directory"
+"""It logs a second error, which the finding does not quote."""
 
 
 @pytest.fixture(scope="module")
@@ -58,19 +57,18 @@ def alert(cluster):
     return wait_for(crash_loop, "Isso has an alert")
 
 
-def test_command_prints_the_line_that_the_headline_lacks(cluster, alert, model):
+def test_command_prints_the_summary_under_the_finding(cluster, alert, model):
     shown = cluster.orca("alerts", "explain", alert).out
 
-    finding, name, account = re.split(r"account written by the model (\S+); check it against the evidence:\n", shown)
+    finding, name, summary = re.split(r"Summary by the model (\S+), which may be wrong:\n", shown)
     assert model.name.startswith(name)
     assert ERROR in " ".join(finding.split())
     assert CHANGED_FILE in finding
-    assert re.search(rf"^  \[\d+\] .*{MISSING_DIRECTORY}", account, re.MULTILINE), shown
-    assert ERROR not in account, "the headline already has it"
+    assert re.match("This means that [^:]*database", " ".join(summary.split())), shown
     assert PASSWORD_MARK not in shown
 
 
-def test_alert_page_shows_the_line_that_the_headline_lacks(cluster, alert, model):
+def test_alert_page_shows_the_summary(cluster, alert, model):
     (host,) = cluster.hosts
     link = host.json("web")["url"]
     with entered(f"/run/netns/{host.network.name}"), running_browser() as driver:
@@ -78,13 +76,9 @@ def test_alert_page_shows_the_line_that_the_headline_lacks(cluster, alert, model
         page.load(link)
         page.click("Crash loop: comments/isso")
 
-        def finished_account():
-            cards = page.texts(".card:has(.selected-line)")
-            return cards and "The model is writing" not in cards[0] and cards[0]
+        (summary,) = wait_for(lambda: page.texts(".headline .model-summary:has(.model)"), "the model has finished")
 
-        account = wait_for(finished_account, "the model has finished")
-
-        assert model.name.startswith(re.search(r"Written by the model (\S+)", account)[1])
-        assert MISSING_DIRECTORY in account
+        assert model.name.startswith(re.search(r"Summary by the model (\S+),", summary)[1])
+        assert "database" in summary
         assert PASSWORD_MARK not in page.see("main", "Export Markdown")
         assert page.problems() == []
