@@ -29,8 +29,10 @@ INSTRUCTIONS: Final = (
     "use only the given facts and general knowledge, and give no advice."
 )
 _TASK: Final = "In two short sentences: what does this error mean in plain words, and "
+_ABOUT_NODES: Final = "Setup: Orca runs containers on a cluster of servers, called nodes. Each runs the Orca daemon."
+"""A model has not heard of Orca, and would take it for another program."""
 _SENTENCE_RULE: Final = 'sentence ::= ([^.\\n] | "." [^ \\n])+ "."\n'
-_ADDRESS: Final = re.compile(r" \((?:\d+\.){3}\d+\)")
+_ADDRESS: Final = re.compile(r" \((?:\d+\.){3}[\d:]+\)")
 _END_OF_CAUSE: Final = re.compile(r" \(“|\.(?: |$)")
 _REVISION: Final = re.compile(r"^revision \d+ of ")
 _VALUE_UNKNOWN: Final = re.compile(r"^\S+ \w+ (?:source\.image|files\.)")
@@ -81,11 +83,13 @@ def _evidence(report: IncidentReport, changes: list[str]) -> str:
             lines.append(line)
     evidence = "\n".join([*lines, *error])
 
+    service = service_of(report.alert)
+    if service is None:
+        return f"{_ABOUT_NODES}\n{evidence}"
+
     # A small model garbles `shop/db`, and within its project `db` says as much.
-    if service := service_of(report.alert):
-        project, _ = split_service_id(service)
-        evidence = re.sub(rf"(?<![\w/.-]){re.escape(project)}/(?=\w)", "", evidence)
-    return evidence
+    project, _ = split_service_id(service)
+    return re.sub(rf"(?<![\w/.-]){re.escape(project)}/(?=\w)", "", evidence)
 
 
 def _suspect_changes(report: IncidentReport) -> list[str]:

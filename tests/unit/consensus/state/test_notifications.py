@@ -3,6 +3,7 @@
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from consensus.state.cluster import Outcome
 from consensus.state.commands import (
@@ -108,7 +109,8 @@ def test_address_stays_as_long_as_a_channel_needs_it() -> None:
 
 def test_only_a_channel_that_is_added_after_the_upgrade_gets_summaries():
     cluster = Told()
-    cluster.state.nodes.clear()  # they support only the first schema
+    for node in (N1, N2):
+        cluster.state.nodes[node] = replace(cluster.state.nodes[node], schema=SchemaGate.CHANNEL_SUMMARIES)
     cluster.state.schema = SchemaGate.CHANNEL_SUMMARIES - 1
     cluster.put_channel("old")
     cluster.state.schema = SchemaGate.CHANNEL_SUMMARIES
