@@ -9,12 +9,13 @@ import msgspec
 import trio
 
 from consensus.state.releases import is_safe_rollback
+from consensus.state.traffic_claims import REMEDIATION_ACTOR
 from node.alerts.acknowledgements import resolutions, with_operator_actions
 from node.alerts.diagnosis.driver import Diagnoser, Situation
 from node.alerts.diagnosis.history import with_kept_diagnosis
 from node.alerts.notifications.channel_management import ChannelService
 from node.alerts.operator_actions import AlertService
-from node.alerts.remedies import remedies_of, service_to_fix, why_no_remedy
+from node.alerts.remedies import remedies_of, services_to_fix, why_no_remedy
 from node.alerts.rule_engine import evaluate, service_of
 from node.alerts.service_interfaces import ServiceReads
 from node.api.caller import Caller
@@ -149,20 +150,25 @@ class AlertQueries:
         alert = find_alert((await self.evaluate(caller, page)).alerts, named)
 
         found: tuple[Remedy, ...] = ()
-        if (root := service_to_fix(alert)) is not None and not self.diagnoser.is_being_updated(root):
+        for target in services_to_fix(alert):
+            if self.diagnoser.is_being_updated(target):
+                continue
             with suppress(NotFoundError):  # the cause may be that it was removed
-                reply = self.services.service(root)
-                found = remedies_of(alert, reply.service, reply.spec, self._rollback_targets(reply.spec, page.events))
+                reply = self.services.service(target)
+                completed = self._rollback_targets(caller, reply.spec, page.events)
+                found += remedies_of(alert, reply.service, reply.spec, completed)
         reason = "" if found else why_no_remedy(alert)
         return RemediesReply(observation=page.observation, alert=named, remedies=found, reason=reason)
 
-    def _rollback_targets(self, spec: ServiceSpec, events: Sequence[NodeEvent]) -> list[SpecRevision]:
+    def _rollback_targets(self, caller: Caller, spec: ServiceSpec, events: Sequence[NodeEvent]) -> list[SpecRevision]:
         """Return the retained revisions that were fully rolled out, and to which the service can safely return."""
-        if not self.diagnoser.can_roll_back_alone(spec.id):
-            return []
+        revisions = self.services.history(spec.id).revisions
         own = (event for event in events if event.service == spec.id)
         completed = {event.revision for event in own if event.kind is EventKind.ROLLOUT_COMPLETED}
-        kept = [view.revision for view in self.services.history(spec.id).revisions if view.revision in completed]
+        # The last good rollout may be older than the cluster's newest events. Only an operator goes back that far.
+        if caller.actor != REMEDIATION_ACTOR:
+            completed.update(view.revision for view in revisions if view.was_rolled_out)
+        kept = [view.revision for view in revisions if view.revision in completed]
         return [
             revision for revision in kept if is_safe_rollback(spec, self.services.spec_at(spec.id, revision) or spec)
         ]

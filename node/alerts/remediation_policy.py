@@ -10,7 +10,7 @@ from typing import Final
 
 from consensus.state.traffic_claims import REMEDIATION_ACTOR
 from node.alerts.diagnosis.impact.assessment import harm_of
-from node.alerts.remedies import service_to_fix
+from node.alerts.remedies import services_to_fix
 from orca.config import AutoRemediateSection
 from orca.model.alert import AlertState, AlertView
 from orca.model.event import Severity
@@ -41,14 +41,9 @@ def candidates(
         and one.acknowledged is None
         and one.silence is None
         and now_ms - one.since_ms >= config.after_s * 1000
-        and touched.isdisjoint(_concerned(one))
+        and touched.isdisjoint(map(display_name, services_to_fix(one)))
     ]
     return tuple(sorted(found, key=_urgency))
-
-
-def _concerned(alert: AlertView) -> list[str]:
-    """Return the names of the service that fails and of the one that a remedy would change."""
-    return [display_name(service) for service in (alert.service, service_to_fix(alert)) if service is not None]
 
 
 def _urgency(alert: AlertView) -> tuple[float, bool, int, str]:

@@ -1,16 +1,16 @@
 """Suggest the safe remedies that follow from an alert's diagnosed cause. No I/O.
 
 A *safe* remedy is a reversible change that a user could make. It goes through the normal rollout, which stops no
-working replica before its replacement is healthy. It changes the service in which the incident started:
+working replica before its replacement is healthy:
 
-- Start it, if it is a stopped dependency.
-- Roll back to the last completed revision before the change that the diagnosis blames, which may be a neighbour's, if
-  that leaves the service its data and the protection of it. Only a confirmed change is undone without an operator.
+- Start a stopped dependency.
+- Roll back to the last completed revision before the change that the summary names, which may be another service's, if
+  that leaves the service its data and the protection of it.
 - Double the memory limit, if replicas reach it.
 - Add 50% more replicas, if they reach their CPU limit or fill their request queue.
-- Replace the replicas, if they hang, have used up their files or processes, or stay down after an outage or a shutdown.
+- Replace the replicas, if they hang, have used up their files or processes, or have stopped working.
 
-A symptom alone, such as errors or slow responses, justifies none of these.
+A remedy needs an operator unless the evidence confirms it, and it changes the service that both fails and is at fault.
 """
 
 from collections.abc import Collection
@@ -21,9 +21,10 @@ from msgspec.structs import replace
 from node.monitoring.alert_rules import RULES
 from orca.model.alert import AlertRule, AlertState, AlertView, CauseKind, EvidenceKind
 from orca.model.core_api_view import ServiceView
+from orca.model.event import Severity
 from orca.model.ids import ServiceId, SpecRevision, display_name
-from orca.model.incident_evidence import ChangeSupport, RecentChange
-from orca.model.remedy import Remedy, RemedyAction
+from orca.model.incident_evidence import ChangeSupport
+from orca.model.remedy import CauseFix, Remedy, RemedyAction
 from orca.model.rollout_settings import DeployStrategy
 from orca.model.spec import ServiceSpec
 from orca.model.units import Bytes, format_bytes
@@ -32,7 +33,6 @@ MEMORY_BYTES_MAX: Final = 2**36
 REPLICAS_MAX: Final = 100
 _RULES: Final = {action: {spec.rule for spec in RULES if action in spec.remedies} for action in RemedyAction}
 _RESTARTING_RULES: Final = frozenset({AlertRule.CRASH_LOOP, AlertRule.OUT_OF_MEMORY, AlertRule.START_FAILED})
-_ACTIONS: Final = ("orca rollback ", "orca restart ", "orca scale ", "orca start ")
 _LEAKS: Final = frozenset({CauseKind.OPEN_FILES_LIMIT, CauseKind.PROCESS_LIMIT})
 _OUTSIDE_REPLICAS: Final = {
     CauseKind.AUTHENTICATION: "A restart does not help, because new replicas would send the same credentials.",
@@ -44,20 +44,21 @@ _OUTSIDE_REPLICAS: Final = {
 """The causes that outlast any replica, each with the reason why it has no remedy."""
 
 
-def service_to_fix(alert: AlertView) -> ServiceId | None:
-    """Return the service whose change is to be undone, or else the one in which the incident started."""
-    if _needs_only_restart(alert):
-        return alert.service
-    change = _change_to_undo(alert)
-    return change.service if change else alert.root_service or alert.service
+def services_to_fix(alert: AlertView) -> list[ServiceId]:
+    """Return the services that may have a remedy for `alert`, the most promising first."""
+    fix = _fix(alert)
+    advised = None if fix is None else fix.service
+    # A change that is suspect only for its time comes after the remedies of what fails.
+    services = (advised if alert.blamed_change else None, alert.root_service, alert.service, advised)
+    return [service for service in dict.fromkeys(services) if service is not None]
 
 
 def remedies_of(
     alert: AlertView, service: ServiceView, spec: ServiceSpec, completed: Collection[SpecRevision]
 ) -> tuple[Remedy, ...]:
-    """Return the remedies, most promising first. `service` is the `service_to_fix`.
+    """Return the remedies that change `service`, one of the `services_to_fix`, most promising first.
 
-    `completed` lists the fully rolled out revisions to which that service can safely return on its own.
+    `completed` lists the fully rolled out revisions to which that service can safely return.
     """
     if alert.state is not AlertState.FIRING or alert.is_recovering or alert.root_node:
         return ()
@@ -65,20 +66,18 @@ def remedies_of(
     if service.restore or _kind(alert) is CauseKind.REPLICATION:
         return ()
 
-    if alert.service not in {None, service.id}:
-        remedy = _remedy_of_root(alert, service, completed)
-        # Someone stopped or deployed that service on purpose, and it has no alert of its own.
-        return () if remedy is None else (replace(remedy, needs_operator=True),)
-    if service.is_stopped:
-        return ()
+    found = [_bring_back(alert, service)]
+    is_at_fault = service.id == alert.service and alert.root_service in {None, service.id}
+    if not service.is_stopped:
+        found.append(_rollback(alert, service, completed))
+        if is_at_fault:
+            found += [_raise_memory(alert, service, spec), _scale(alert, service, spec)]
+        found.append(_restart(alert, service, is_at_fault=is_at_fault))
 
-    found = (
-        _rollback(alert, service, completed),
-        _raise_memory(alert, service, spec),
-        _scale(alert, service, spec),
-        _restart(alert, service),
-    )
-    return tuple(remedy for remedy in found if remedy is not None)
+    # Someone stopped or deployed any other service on purpose, and it has no alert of its own.
+    blamed = alert.blamed_change
+    is_only_suspect = is_at_fault and (blamed is None or blamed.service == service.id)
+    return tuple(remedy if is_only_suspect else replace(remedy, needs_operator=True) for remedy in found if remedy)
 
 
 def why_no_remedy(alert: AlertView) -> str:
@@ -86,7 +85,10 @@ def why_no_remedy(alert: AlertView) -> str:
     if alert.state is not AlertState.FIRING or alert.is_recovering:
         return "The cause has ended."
 
-    if _command(alert).startswith(_ACTIONS):
+    fix = _fix(alert)
+    if fix is not None and fix.is_of_project:
+        return f"Its services were released together, so undo the whole release with `{fix.command}`."
+    if fix is not None:
         reason = "Orca cannot tell whether the next step is safe, so it is left to you."
     elif alert.root_node or alert.service is None:
         reason = "No change to a service can fix this."
@@ -97,12 +99,8 @@ def why_no_remedy(alert: AlertView) -> str:
     return f"{reason} {alert.next_step}".rstrip()
 
 
-def _command(alert: AlertView) -> str:
-    return alert.causes[0].command if alert.causes else ""
-
-
-def _needs_only_restart(alert: AlertView) -> bool:
-    return _command(alert) == f"orca restart {alert.subject}"
+def _fix(alert: AlertView) -> CauseFix | None:
+    return alert.causes[0].fix if alert.causes else None
 
 
 def _kind(alert: AlertView) -> CauseKind:
@@ -119,43 +117,51 @@ def _has_rule(alert: AlertView, rules: Collection[AlertRule]) -> bool:
     return any(rule is alert.rule or f"{rule.value}:{alert.service}" in alert.stands_for for rule in rules)
 
 
-def _remedy_of_root(alert: AlertView, root: ServiceView, completed: Collection[SpecRevision]) -> Remedy | None:
-    if root.is_job or root.schedule is not None:
-        return None  # only another run can show whether a change helped
-    if _kind(alert) is not CauseKind.DEPENDENCY_DOWN:
-        return _rollback(alert, root, completed)
+def _bring_back(alert: AlertView, service: ServiceView) -> Remedy | None:
+    if _kind(alert) is not CauseKind.DEPENDENCY_DOWN or service.id != alert.root_service:
+        return None
+    if service.is_job or service.schedule is not None:
+        return None
 
-    name = display_name(root.id)
+    name = display_name(service.id)
     because = f"it is stopped, and {alert.subject} needs it"
-    if root.is_stopped:
-        return Remedy(action=RemedyAction.START, service=root.id, text=f"start {name}", because=because)
-    if not root.replicas and not root.sleeps:
+    if service.is_stopped:
+        return Remedy(action=RemedyAction.START, service=service.id, text=f"start {name}", because=because)
+    if not service.replicas and not service.sleeps:
         text = f"scale {name} from 0 to 1 replica"
-        return Remedy(action=RemedyAction.SCALE, service=root.id, text=text, because=because, replicas=1)
+        return Remedy(action=RemedyAction.SCALE, service=service.id, text=text, because=because, replicas=1)
     return None
 
 
 def _rollback(alert: AlertView, service: ServiceView, completed: Collection[SpecRevision]) -> Remedy | None:
-    change = _change_to_undo(alert)
-    if change is None or change.service != service.id or alert.rule not in _RULES[RemedyAction.ROLLBACK]:
+    """The diagnosis knows what a rollback would not undo, such as a secret that was changed separately."""
+    fix = _fix(alert)
+    if fix is None or fix.action is not RemedyAction.ROLLBACK or fix.service != service.id or fix.is_of_project:
         return None
-    before = max((revision for revision in completed if revision < change.revision), default=None)
+    latest = fix.revision or service.revision - 1
+    before = max((revision for revision in completed if revision <= latest), default=None)
     if before is None:
         return None
+
+    change = alert.changes[0]
+    because = f"the alert started after {change.text}"
+    if not change.is_blamed:
+        because = f"the alert started soon after revision {change.revision}, but only the time points to it"
+    if change.shared and change.service not in {alert.service, *alert.affected}:
+        because += f"; a rollback does not undo what it wrote to {change.shared}"
+    if service.is_job or service.schedule is not None:
+        because += "; the earlier job will run again"
+
+    # A rollback to a given revision undoes later ones too, and nothing speaks against those.
+    is_certain = change.support is ChangeSupport.CONFIRMED and fix.revision is None
     return Remedy(
         action=RemedyAction.ROLLBACK,
         service=service.id,
         text=f"roll {display_name(service.id)} back to revision {before}, which was fully rolled out",
-        because=f"the alert started after {change.text}",
+        because=because,
         revision=before,
-        # Later revisions would be undone too, and nothing speaks against them.
-        needs_operator=change.support is not ChangeSupport.CONFIRMED or change.revision < service.revision,
+        needs_operator=not is_certain or alert.rule not in _RULES[RemedyAction.ROLLBACK],
     )
-
-
-def _change_to_undo(alert: AlertView) -> RecentChange | None:
-    """The diagnosis knows what a rollback would not undo, such as a secret that was changed separately."""
-    return alert.blamed_change if _command(alert).startswith("orca rollback ") else None
 
 
 def _raise_memory(alert: AlertView, service: ServiceView, spec: ServiceSpec) -> Remedy | None:
@@ -194,23 +200,34 @@ def _scale(alert: AlertView, service: ServiceView, spec: ServiceSpec) -> Remedy 
     )
 
 
-def _restart(alert: AlertView, service: ServiceView) -> Remedy | None:
-    if not _has_rule(alert, _RULES[RemedyAction.RESTART]) or alert.rule in _RESTARTING_RULES or service.is_job:
+def _restart(alert: AlertView, service: ServiceView, *, is_at_fault: bool) -> Remedy | None:
+    text = f"replace all replicas of {display_name(service.id)}"
+    because = "their work has stopped, and they do not resume it on their own"
+    offer = Remedy(action=RemedyAction.RESTART, service=service.id, text=text, because=because, needs_operator=True)
+    if _fix(alert) == CauseFix(action=RemedyAction.RESTART, service=service.id):
+        return offer
+    if service.id != alert.service or service.is_job:
+        return None
+    if not _has_rule(alert, _RULES[RemedyAction.RESTART]) or alert.rule in _RESTARTING_RULES:
         return None
 
-    if _kind(alert) in _LEAKS:
+    if is_at_fault and _kind(alert) in _LEAKS:
         because = "new replicas start below the limit that these have reached; if they leak, they will reach it again"
-    elif _needs_only_restart(alert):
-        because = "their work has stopped, and they do not resume it on their own"
-    elif _is_unexplained(alert) and alert.rule is AlertRule.UNHEALTHY and alert.blamed_change is None:
-        because = "they are running but not responding correctly"
-    else:
-        return None
-    text = f"replace all replicas of {display_name(service.id)}"
-    return Remedy(
-        action=RemedyAction.RESTART,
-        service=service.id,
-        text=text,
-        because=because,
-        needs_operator=_needs_only_restart(alert),
-    )
+        return replace(offer, because=because, needs_operator=False)
+    blamed = alert.blamed_change
+    if blamed is not None and blamed.service == service.id:
+        return None  # new replicas would have the same fault
+    if is_at_fault and _may_hang(alert):
+        is_certain = alert.rule is AlertRule.UNHEALTHY and _is_unexplained(alert)
+        return replace(offer, because="they are running but not responding correctly", needs_operator=not is_certain)
+
+    # A thread that has ended stays dead, even after the cause of its error has gone.
+    is_shut_down = alert.rule is AlertRule.SERVER_EXITED and _kind(alert) is CauseKind.OTHER
+    return offer if is_shut_down or _has_rule(alert, {AlertRule.WORK_STALLED}) else None
+
+
+def _may_hang(alert: AlertView) -> bool:
+    """Return whether health checks fail or requests get no response, and nothing outside the program explains it."""
+    if alert.rule is AlertRule.UNHEALTHY:
+        return _kind(alert) in {CauseKind.OTHER, CauseKind.APPLICATION_ERROR}
+    return _has_rule(alert, {AlertRule.SLOW_ANSWERS}) and alert.severity is Severity.ERROR and _is_unexplained(alert)

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from orca.errors import ConflictError
 from orca.http import Request
-from orca.model.alert import AlertRule, CauseKind, EvidenceKind, RulesReply
+from orca.model.alert import AlertRule, CauseKind, EvidenceKind, PossibleCause, RulesReply
 from orca.model.core_api_view import EventsReply
 from orca.model.event import EventKind
 from orca.model.failover import FailoverSpec
@@ -83,6 +83,7 @@ ADDED_FIELDS: Final[dict[Release, dict[type[msgspec.Struct], str]]] = {
         FailoverSpec: "disposable",
         UpdateSetting: "exempt budget_bytes allows_outgoing",
         ImageOrigin: "version",
+        PossibleCause: "fix",
     },
 }
 ADDED_VALUES: Final[dict[Release, dict[type[enum.Enum], str]]] = {

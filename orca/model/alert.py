@@ -19,6 +19,7 @@ from orca.model.ids import (
 )
 from orca.model.incident_evidence import CitedSentence, RecentChange, ReportItem
 from orca.model.open_enum import OpenEnum, is_known
+from orca.model.remedy import CauseFix
 from orca.model.units import WallMs
 
 
@@ -141,12 +142,20 @@ class CauseKind(OpenEnum):
 
 
 class PossibleCause(msgspec.Struct, frozen=True, kw_only=True):
-    """A possible cause, its supporting evidence (`because`), and a command to check or fix it."""
+    """A possible cause, its supporting evidence (`because`), and a command to check or fix it.
+
+    `fix` says what the command changes, and is null if it only shows something.
+    """
 
     cause: str
     because: str
     command: str
     kind: CauseKind = CauseKind.OTHER
+    fix: CauseFix | None = None
+
+    def fixed_by(self, fix: CauseFix) -> "PossibleCause":
+        """Return the same cause with the command of `fix`."""
+        return msgspec.structs.replace(self, command=fix.command, fix=fix)
 
 
 class EvidenceKind(OpenEnum):

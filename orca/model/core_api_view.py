@@ -335,7 +335,10 @@ class ChangeRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
 
 
 class RevisionView(_View, frozen=True):
-    """One accepted version of a spec. `author` is the actor of the change, as in the audit log, if it had one."""
+    """One accepted version of a spec. `author` is the actor of the change, as in the audit log, if it had one.
+
+    `was_rolled_out` means that a rollout of this spec is known to have completed.
+    """
 
     revision: SpecRevision
     created_at_ms: WallMs
@@ -346,6 +349,7 @@ class RevisionView(_View, frozen=True):
     fields: tuple[FieldChange, ...] = ()
     image_digest: str = ""
     author: str = ""
+    was_rolled_out: bool = False
 
 
 class HistoryReply(_View, frozen=True):

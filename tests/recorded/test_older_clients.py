@@ -13,11 +13,11 @@ from node.api.older_clients import FIRST_BUILD, OPEN_ENUMS_SINCE, for_client, ol
 from orca.commands.run_one_off import RunOptions, run_of
 from orca.errors import ConflictError
 from orca.http import Request
-from orca.model.alert import AlertView, SilenceRequest
+from orca.model.alert import AlertView, PossibleCause, SilenceRequest
 from orca.model.core_api_view import EventsReply
 from orca.model.event import EventKind
 from orca.model.failover import FailoverSpec
-from orca.model.remedy import RemediesReply, RemedyAction
+from orca.model.remedy import CauseFix, RemediesReply, RemedyAction
 from orca.model.spec import ServiceSpec
 from orca.version import VERSION
 from tests.support.node.api.endpoints import ROUTES
@@ -165,7 +165,8 @@ def test_unknown_kinds_pass_through_except_to_clients_before_0_3():
     )
     assert json.loads(msgspec.json.encode(events))["events"] == [event]
     fields = {"id": "a", "rule": "tide", "severity": "error", "state": "firing", "subject": "s", "facts": []}
-    fields |= {"since_ms": 1, "last_ms": 1, "causes": [{"cause": "c", "because": "b", "command": "", "kind": "moon"}]}
+    cause = {"cause": "c", "because": "b", "command": "", "kind": "moon", "fix": None}
+    fields |= {"since_ms": 1, "last_ms": 1, "causes": [cause]}
     alert = msgspec.json.decode(json.dumps(fields), type=AlertView)
     assert json.loads(msgspec.json.encode(alert)) == fields
 
@@ -181,6 +182,12 @@ def test_unknown_kinds_pass_through_except_to_clients_before_0_3():
     )
     with pytest.raises(msgspec.ValidationError, match="tide"):
         msgspec.convert({"reason": "typo", "ttl_s": 1, "rule": "tide"}, SilenceRequest)
+
+
+def test_client_of_0_3_gets_a_cause_whose_fix_it_does_not_know():
+    cause = PossibleCause(cause="", because="", command="").fixed_by(CauseFix(action=RemedyAction.START, service="a/b"))
+    reduced = for_client(request(("user-agent", "orca/0.3.0")), cause)
+    assert (reduced.command, reduced.fix) == ("orca start a/b", None)
 
 
 def test_client_of_0_3_is_offered_only_the_remedies_that_it_knows():

@@ -4,7 +4,8 @@ Nearness in time makes a change only *possible*. It is *likely* if it is also of
 *confirmed* if the error names it or the old revision works beside the new one. A *neighbour*, which shares a dependency
 or a volume with the failing service, can do harm only through what they share.
 
-This is the only place that recommends a rollback.
+The summary names one *suspect*: a likely or confirmed change, or else a possible one that nothing speaks against. This
+is the only place that recommends a rollback, which undoes the suspect.
 """
 
 from collections.abc import Iterator
@@ -21,6 +22,7 @@ from node.alerts.diagnosis.changed_fields import (
     is_inert,
     is_named_in,
     is_program,
+    raises_limit,
 )
 from node.alerts.diagnosis.evidence import RECENT_MS, changed_ms, recent_secrets
 from node.alerts.diagnosis.log_analysis import SUSPECT_WEIGHT, Line
@@ -30,9 +32,11 @@ from node.alerts.log_message import is_message, message_of
 from node.core.redaction import quotable
 from orca.model.alert import AlertRule, CauseKind, Evidence, EvidenceKind, PossibleCause
 from orca.model.core_api_view import FieldChange, RevisionView, RolloutState
-from orca.model.ids import display_name
+from orca.model.ids import ServiceName, SpecRevision, display_name, service_id
 from orca.model.incident_evidence import ChangeSupport, RecentChange
+from orca.model.job_derivation import DEPLOY_JOB
 from orca.model.references.mentions import is_server_of
+from orca.model.remedy import CauseFix, RemedyAction
 from orca.model.run_names import owner_of
 from orca.model.storage import volumes_of, written_volumes
 
@@ -70,7 +74,7 @@ class _ChangeCheck:
         self._found = found
         self._seen = seen
         self._root = root
-        self._services = {other.view.id: other for other in (*project.changed, root)}
+        self._services = {other.view.id: other for other in (*project.changed, seen, root)}
         self._kinds = (*(cause.kind for cause in found.causes), seen.rule if found.kind in _UNEXPLAINED else None)
         self._error = message_of(found.line) or found.start_error
         self._outside_error = outside_error(root, project.specs)
@@ -81,7 +85,7 @@ class _ChangeCheck:
 
     def diagnosis(self) -> Diagnosis:
         changes = [change for changed in self._services.values() for change in self._changes_of(changed)]
-        changes.sort(key=lambda change: (list(_S).index(change.support), -change.at_ms, bool(change.shared)))
+        changes.sort(key=self._rank)
         found = replace(self._found, changes=tuple(changes[:CHANGES_MAX]))
         if not changes or changes[0].support is _S.UNRELATED:
             return found
@@ -95,7 +99,36 @@ class _ChangeCheck:
             cause = replace(found.causes[0], cause="it cannot handle its settings or its data")
             advice = "Compare the error with the recent changes"
             found = replace(found, causes=(cause, *found.causes[1:]), advice=advice, is_clear=False)
-        return self._blaming(found, best) if best.is_blamed else found
+        return self._blaming(found, best) if self._is_suspect(best) else found
+
+    def _rank(self, change: RecentChange) -> tuple[int, bool, int, bool]:
+        return list(_S).index(change.support), not self._is_suspect(change), -change.at_ms, bool(change.shared)
+
+    def _is_suspect(self, change: RecentChange) -> bool:
+        found, root = self._found, self._root
+        if change.support is not _S.POSSIBLE or change.revision == 1:
+            return change.is_blamed
+        if change.shared and change.service not in found.affected:
+            return True  # no reader would look at a neighbour
+        if self._seen.since_ms - change.at_ms > SOON_MS or found.kind in _OF_DATA:
+            return False
+        if change.service in found.affected:
+            # A client that has become impatient makes a healthy server look slow.
+            return found.kind is _K.TIMEOUT and root.rule is None
+        if not self._is_own(self._services[change.service]):
+            return False
+
+        has_never_worked = bool(root.failures) and root.view.rollout.state is not RolloutState.COMPLETED
+        # Beside an outside error, only a setting of that call is possible at all.
+        return has_never_worked or bool(found.affected or self._outside_error) or not self._is_of_surroundings()
+
+    def _is_of_surroundings(self) -> bool:
+        """Return whether the error points away from the service, so that an earlier revision would have it too."""
+        return self._found.kind in _OF_SURROUNDINGS or bool(SERVER_ERROR.search(self._error)) or self._is_waiting()
+
+    def _is_waiting(self) -> bool:
+        """A slow service whose log shows what it waits for would wait with any code."""
+        return self._found.kind is _K.OTHER and bool(self._error) and self._seen.rule in SLOW_RULES
 
     def _changes_of(self, changed: Observation) -> Iterator[RecentChange]:
         shared = self._shared_with(changed)
@@ -162,6 +195,9 @@ class _ChangeCheck:
             # The specs do not show every client of a server.
             support = _S.POSSIBLE if self._server or changed.view.id in self._root.dependencies else _S.UNRELATED
 
+        if support is _S.POSSIBLE and raises_limit(field):
+            return _S.UNRELATED
+
         # A revision that worked for minutes is doubtful, unless its rollout is what fails.
         is_late = self._seen.since_ms - revision.created_at_ms > SOON_MS
         has_worked = is_late and changed.view.rollout.state is RolloutState.COMPLETED
@@ -190,9 +226,7 @@ class _ChangeCheck:
         elif kind in _OF_SURROUNDINGS or SERVER_ERROR.search(self._error):
             fits = False
         else:
-            # A slow service whose log shows what it waits for would wait with any code.
-            is_waiting = kind is _K.OTHER and bool(self._error) and self._seen.rule in SLOW_RULES
-            fits = is_program(field) and not is_waiting
+            fits = is_program(field) and not self._is_waiting()
             if root.is_shielded and not fits:
                 return _S.LIKELY
 
@@ -227,39 +261,46 @@ class _ChangeCheck:
     def _blaming(self, found: Diagnosis, change: RecentChange) -> Diagnosis:
         changed = self._services[change.service]
         because = f"revision {change.revision} was deployed shortly before"
-        cause = PossibleCause(
-            cause="its new revision is faulty", because=because, command=f"orca history {changed.name}"
-        )
-        if change.shared and found.kind in _UNEXPLAINED:
+        text = f"{changed.name} changed how it uses {change.shared}" if change.shared else "its new revision is faulty"
+        cause = PossibleCause(cause=text, because=because, command=f"orca history {changed.name}")
+        if change.is_blamed and change.shared and found.kind in _UNEXPLAINED:
             # The neighbour becomes the root, so that everything it broke is one incident.
-            return replace(
+            found = replace(
                 found,
                 root=change.service,
                 affected=tuple(service for service in (*found.affected, found.root) if service != change.service),
-                causes=(replace(cause, cause=f"{changed.name} changed how it uses {change.shared}"),),
+                causes=(cause,),
                 is_clear=False,
-                advice=f"Undo that change, and repair what it has left in {change.shared}",
+                advice=f"Adapt the other users of {change.shared} to the change",
             )
 
         first, *others = found.causes or (cause,)
-        suspects = {other.service for other in found.changes if other.support is change.support}
-        if len(suspects) == 1 and (scope := self._rollback_scope(changed, change)):
-            if scope == changed.name and change.revision < changed.revision:
-                scope += f" --to {change.revision - 1}"
-            first = replace(first, command=f"orca rollback {scope}")
-        return replace(found, causes=(first, *others))
+        if (fix := _rollback_of(changed, change)) is not None:
+            first = first.fixed_by(fix)
+        return replace(found, causes=(first, *others), suspect=change)
 
-    def _rollback_scope(self, changed: Observation, change: RecentChange) -> str:
-        """Return what to roll back, or an empty string if a rollback would leave the cause in place."""
-        if change.shared and (self._found.kind not in _HELD or change.revision == 1):
-            return ""
-        if changed.view.rollout.is_way_back or changed.revision != changed.view.revision or change.key == "replicas":
-            return ""
-        if self._seen.rule is AlertRule.WORK_STALLED and change.service != self._seen.view.id:
-            return ""  # its thread would stay dead
-        if any(not secret.is_deployed for secret in recent_secrets(changed)):
-            return ""  # a rollback keeps the new value
-        return changed.name if changed.rollback_scope is None else changed.rollback_scope
+
+def _rollback_of(changed: Observation, change: RecentChange) -> CauseFix | None:
+    """Return the rollback that undoes `change`; None if there is none, or it is unsafe or already under way."""
+    view = changed.view
+    if change.revision == 1 or changed.is_stopped or changed.rollback_scope == "":
+        return None
+    if view.rollout.is_way_back or changed.revision != view.revision:
+        return None
+    if any(not secret.is_deployed for secret in recent_secrets(changed)):
+        return None  # a rollback keeps the new value
+    if change.key == "replicas" and changed.spec.scale is not None:
+        return None  # and the count of an autoscaled service
+
+    fix = CauseFix(action=RemedyAction.ROLLBACK, service=view.id)
+    if changed.rollback_scope == f"{view.project}/":
+        return replace(fix, is_of_project=True)
+    if DEPLOY_JOB in changed.spec.labels:
+        # Rolling back the job itself would run an earlier migration again.
+        return replace(fix, service=service_id(view.project, ServiceName(changed.spec.labels[DEPLOY_JOB])))
+    if change.revision < view.revision or change.key == "replicas":
+        return replace(fix, revision=SpecRevision(change.revision - 1))
+    return fix
 
 
 def _is_routine(line: Line) -> bool:

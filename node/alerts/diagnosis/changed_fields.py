@@ -78,14 +78,15 @@ def is_confinement(field: FieldChange) -> bool:
     return _CONFINEMENT.match(field.key) is not None
 
 
-def _raises_limit(field: FieldChange) -> bool:
+def raises_limit(field: FieldChange) -> bool:
+    """Return whether the field allows more than before, so that undoing it would make matters worse."""
     before, after = field.before.strip('"'), field.after.strip('"')
     return bool(_LIMIT.search(field.key)) and before.isdecimal() and after.isdecimal() and float(after) > float(before)
 
 
 def governs(field: FieldChange, kinds: Iterable[CauseKind | AlertRule | None]) -> bool:
     """Return whether the field is a setting for one of these kinds of cause, as a memory limit is for an OOM kill."""
-    if is_program(field) or _raises_limit(field):
+    if is_program(field) or raises_limit(field):
         return False
     patterns = [_SUBJECTS[kind] for kind in kinds if kind in _SUBJECTS]
     return any(re.search(pattern, field.key, re.IGNORECASE) for pattern in patterns)

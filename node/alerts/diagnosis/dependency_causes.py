@@ -10,23 +10,17 @@ from msgspec.structs import replace
 from node.alerts.diagnosis.attribution import OF_CLIENT, SERVER_ERROR, is_only_client, outside_error
 from node.alerts.diagnosis.cause_ranking import LogCauses, log_causes
 from node.alerts.diagnosis.changed_fields import governs, is_program
-from node.alerts.diagnosis.evidence import (
-    changed_ms,
-    dependency_evidence,
-    evidence_of,
-    suspect_revision,
-)
+from node.alerts.diagnosis.evidence import changed_ms, dependency_evidence, evidence_of, suspect_revision
 from node.alerts.diagnosis.host_causes import FOLLOW_MS
 from node.alerts.diagnosis.log_analysis import is_exception
 from node.alerts.diagnosis.observations import Observation
-from node.alerts.diagnosis.replica_causes import (
-    listener_causes,
-)
+from node.alerts.diagnosis.replica_causes import listener_causes
 from node.alerts.diagnosis.result import CONNECTION_ERRORS, SERVER_FAULTS, Diagnosis, Project, own_diagnosis
 from node.alerts.diagnosis.server_limits import ServerLimit, server_limit
 from orca.model.alert import AlertRule, CauseKind, PossibleCause, RankedBy
 from orca.model.ids import ServiceName, display_name, service_id
 from orca.model.references.mentions import Address, addresses_in, is_server_of, serves, service_named
+from orca.model.remedy import CauseFix, RemedyAction
 
 _K = CauseKind
 _OF_SERVER: Final = re.compile(
@@ -158,7 +152,7 @@ class DependencyCheck:
             if is_back and seen.is_quiet_since(used.ready_ms):
                 if seen.rule is AlertRule.WORK_STALLED:
                     # The outage is over, but the thread that it ended does not come back.
-                    found = self._down(used, "was not available for a while", f"orca restart {seen.name}")
+                    found = self._down(used, "was not available for a while", _restart(seen))
                     return replace(found, advice="That is over, so resume the work")
                 found = self._down(used, "was not available", f"orca events --service {used.name}")
                 return replace(found, is_recovering=True)
@@ -170,7 +164,11 @@ class DependencyCheck:
             return None
         because, command = f"requests from {self._seen.name} time out", f"orca stats {used.name} --since 1h"
         cause = PossibleCause(cause="it hangs or is overloaded", because=because, command=command, kind=_K.TIMEOUT)
-        return self._caused_by(used, replace(own_diagnosis(used, [cause]), line=self._logs.line))
+        found = replace(own_diagnosis(used, [cause]), line=self._logs.line)
+        # A database may lose data in a restart, and is more often slow than hung.
+        if not (used.spec.mounts or is_server_of(self._logs.line, used.spec)):
+            found = replace(found, causes=(cause.fixed_by(_restart(used)),), advice="If it hangs, replace its replicas")
+        return self._caused_by(used, found)
 
     def _connection_error(self) -> Diagnosis | None:
         address = next(iter(addresses_in(self._logs.line)), None)
@@ -196,7 +194,7 @@ class DependencyCheck:
             return self._unknown_host(address.host)
         used = self._project.observed[named.id]
         if used.view.is_job and not used.spec.is_job:
-            return self._down(used, "has exited, and has no restart policy", f"orca restart {used.name}")
+            return self._down(used, "has exited, and has no restart policy", _restart(used))
         found = self._first_failing([used]) or self._wrong_port(used, address.port) or self._recovered([used])
         found = found or self._failing_server() or self._changed_dependency([used])
         return found or self._unresponsive(used) or self._with_state_of(used)
@@ -205,8 +203,8 @@ class DependencyCheck:
         candidates = [one for one in candidates if not one.is_shielded]
         for used in candidates:
             if used.is_stopped:
-                command = f"orca start {used.name}" if used.view.is_stopped else f"orca scale {used.name}=1"
-                return self._down(used, "is stopped", command)
+                action = RemedyAction.START if used.view.is_stopped else RemedyAction.SCALE
+                return self._down(used, "is stopped", CauseFix(action=action, service=used.view.id))
             if used.is_down or (used.rule is not None and (self._logs.is_clear or not self._logs.is_error)):
                 found = self._diagnosis_of(used)
                 if found.causes:
@@ -306,12 +304,18 @@ class DependencyCheck:
         is_clear = is_only_client(logs.line, self._seen, used, self._project.specs)
         return replace(own, evidence=evidence, line=logs.line, by=RankedBy.WORDS, is_clear=is_clear)
 
-    def _down(self, used: Observation, state: str, command: str) -> Diagnosis:
+    def _down(self, used: Observation, state: str, step: CauseFix | str) -> Diagnosis:
+        """Blame a dependency that is or was down. `step` brings the work back, or is a command that shows more."""
         because = f"{self._seen.name} uses it"
-        cause = PossibleCause(cause=f"{used.name} {state}", because=because, command=command, kind=_K.DEPENDENCY_DOWN)
+        cause = PossibleCause(cause=f"{used.name} {state}", because=because, command="", kind=_K.DEPENDENCY_DOWN)
+        cause = cause.fixed_by(step) if isinstance(step, CauseFix) else replace(cause, command=step)
         return self._caused_by(used, Diagnosis(root=used.view.id, causes=(cause,)))
 
     def _caused_by(self, used: Observation, found: Diagnosis) -> Diagnosis:
         logged = evidence_of(self._seen, self._logs.line, None)[:1] if self._logs.is_error else ()
         evidence = (*found.evidence, dependency_evidence(self._seen, used), *logged)
         return replace(found, evidence=evidence, affected=(self._seen.view.id, *found.affected))
+
+
+def _restart(seen: Observation) -> CauseFix:
+    return CauseFix(action=RemedyAction.RESTART, service=seen.view.id)

@@ -48,7 +48,7 @@ class Diagnosis(msgspec.Struct, frozen=True, kw_only=True):
     `line` is the log line behind the first cause, and `start_error` the runtime's message if the program never ran.
     `is_clear` is false if that cause is only a guess. With `fault`, the root service is itself the victim of a host.
     `advice` replaces the usual one for the cause, and `is_recovering` means that the cause has ended. `unread` names
-    the services whose logs could not be read. `changes` has the most suspect first.
+    the services whose logs could not be read. `changes` has the most suspect first, and the summary names `suspect`.
     """
 
     root: ServiceId
@@ -64,6 +64,7 @@ class Diagnosis(msgspec.Struct, frozen=True, kw_only=True):
     is_recovering: bool = False
     unread: tuple[str, ...] = ()
     changes: tuple[RecentChange, ...] = ()
+    suspect: RecentChange | None = None
 
     @property
     def kind(self) -> CauseKind:

@@ -32,6 +32,7 @@ from node.core.redaction import quotable
 from orca.model.alert import AlertRule, CauseKind, Evidence, EvidenceKind, PossibleCause
 from orca.model.ids import ServiceId
 from orca.model.references.mentions import addresses_in, is_server_of, outside_hosts
+from orca.model.remedy import CauseFix, RemedyAction
 
 CHAIN_MAX: Final = 6
 LAST_LINES: Final = 3
@@ -94,7 +95,8 @@ def _diagnose(seen: Observation, project: Project, path: tuple[ServiceId, ...], 
     # An orderly shutdown has alarming words too, so only a known error at its very end outranks the exit.
     last_lines = [line for line in seen.lines[:1] if line.index >= -LAST_LINES]
     if seen.rule is AlertRule.SERVER_EXITED and not log_causes(seen.name, last_lines).is_clear:
-        return replace(own_diagnosis(seen, usual_causes(seen.rule, seen.name)), advice="Bring it back", is_clear=False)
+        cause = usual_causes(seen.rule, seen.name)[0].fixed_by(CauseFix(action=RemedyAction.RESTART, service=service))
+        return replace(own_diagnosis(seen, [cause]), advice="Bring it back", is_clear=False)
 
     replication = replication_diagnosis(seen)
     if replication is None:

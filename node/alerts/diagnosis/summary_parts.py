@@ -10,7 +10,6 @@ from node.alerts.summaries.brief import Brief, listed, without_marks
 from node.monitoring.alert_rules import SPECS
 from orca.model.alert import AlertRule, AlertView, CauseKind
 from orca.model.ids import ServiceId, display_name
-from orca.model.incident_evidence import ChangeSupport
 
 QUOTE_CHARACTERS_MAX: Final = 160
 _K = CauseKind
@@ -82,6 +81,7 @@ def alert_brief(alert: AlertView, diagnosis: Diagnosis | None) -> Brief:
         cause=first.cause,
         advice=_QUORUM_ADVICE if is_quorum_loss(alert) else _advice(first.kind, alert.root_node),
         command=first.command,
+        fix=first.fix,
         log="" if diagnosis is None else _quote(diagnosis.line),
         change="" if diagnosis is None else _change_sentence(diagnosis),
     )
@@ -105,18 +105,16 @@ def service_brief(
         cause=first.cause,
         advice=_RECOVERING if diagnosis.is_recovering else diagnosis.advice or _advice(first.kind, host),
         command=first.command,
+        fix=first.fix,
         log=_quote(diagnosis.line or diagnosis.start_error),
         change=_change_sentence(diagnosis),
     )
 
 
 def _change_sentence(diagnosis: Diagnosis) -> str:
-    """Name the blamed change. That of a neighbour is named on suspicion, because no reader would look there."""
-    if not diagnosis.changes:
-        return ""
-    best = diagnosis.changes[0]
-    is_of_neighbour = bool(best.shared) and best.service not in diagnosis.affected
-    if not (best.is_blamed or (is_of_neighbour and best.support is ChangeSupport.POSSIBLE and best.revision > 1)):
+    """Name the suspect change, if there is one."""
+    best = diagnosis.suspect
+    if best is None:
         return ""
 
     # The rules must not pick one of several equal suspects.
@@ -124,7 +122,8 @@ def _change_sentence(diagnosis: Diagnosis) -> str:
     rank = (best.service, best.revision, best.support)
     keys = [change.key for change in diagnosis.changes if (change.service, change.revision, change.support) == rank]
     text = best.text if len(keys) == 1 else f"revision {best.revision} of {name} changed {listed(keys)}"
-    link = f"; {name} uses {best.shared}" if best.shared and not diagnosis.is_of_neighbour else ""
+    is_link_known = diagnosis.is_of_neighbour or best.service in diagnosis.affected
+    link = f"; {name} uses {best.shared}" if best.shared and not is_link_known else ""
     return f"Shortly before, {without_marks(text)}{link}."
 
 

@@ -1,20 +1,20 @@
 """The parts of a summary, and the template that joins them. No I/O."""
 
 from collections.abc import Sequence
-from typing import Final
 
 import msgspec
 
-_FIXES: Final = ("orca start ", "orca scale ", "orca restart ")
+from orca.model.remedy import CauseFix, RemedyAction
 
 
 class Brief(msgspec.Struct, frozen=True, kw_only=True):
-    """`opening` leads up to the cause. `log` is untrusted. `change` is a whole sentence."""
+    """`opening` leads up to the cause. `log` is untrusted. `change` is a whole sentence. `command` makes `fix`."""
 
     opening: str
     cause: str
     advice: str
     command: str
+    fix: CauseFix | None = None
     log: str = ""
     change: str = ""
 
@@ -30,11 +30,11 @@ class Brief(msgspec.Struct, frozen=True, kw_only=True):
         """The advice with its command, as a sentence without its period."""
         advice = self.advice
         command = f"`{self.command}`"
-        if self.command.startswith("orca rollback "):
+        if self.fix is None:
+            return f"{advice}; see {command}" if advice else f"Start with {command}"
+        if self.fix.action is RemedyAction.ROLLBACK:
             return f"{advice}, or undo the deploy with {command}" if advice else f"Undo the deploy with {command}"
-        if self.command.startswith(_FIXES):
-            return f"{advice} with {command}" if advice else f"Run {command}"
-        return f"{advice}; see {command}" if advice else f"Start with {command}"
+        return f"{advice} with {command}" if advice else f"Run {command}"
 
 
 def listed(names: Sequence[str], at_most: int = 3) -> str:

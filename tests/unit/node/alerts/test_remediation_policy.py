@@ -7,19 +7,22 @@ import pytest
 
 from node.alerts.auto_remediation import AutoRemediator
 from node.alerts.remediation_policy import HOUR_MS, allowed, candidates
+from node.api.caller import Caller
+from node.api.query_param_types import EVENTS_LIMIT_MAX
 from orca.config import AutoRemediateSection
 from orca.model.alert import AlertDeed, AlertRule, AlertState, AlertView, SilenceView
 from orca.model.core_api_view import DeployRequest, FieldChange
 from orca.model.event import EventKind, Severity
 from orca.model.ids import LogIndex, ServiceId, SilenceId, SpecRevision
 from orca.model.remedy import Remedy, RemedyAction
-from orca.model.roles_and_ca_states import Author
+from orca.model.roles_and_ca_states import ApiRole, Author
 from orca.model.token_audit_view import AuditView
 from orca.model.units import WallMs
 from tests.support.node.api.crash_loop import crashing
 from tests.support.node.api.endpoints import Endpoints
 from tests.support.node.api.fake_node import REPLICA, WEB, FakeControl, event, spec
 
+PAY = ServiceId("bank/pay")
 NOW = WallMs(10 * HOUR_MS)
 ON = AutoRemediateSection(actions=(RemedyAction.ROLLBACK, RemedyAction.RESTART))
 
@@ -97,10 +100,11 @@ class Quiet(FakeControl):
         (first,) = reply.revisions
         fields = (FieldChange(key="env.MODE", before='"live"', after=""),)
         second = msgspec.structs.replace(first, revision=2, created_at_ms=reply.observation.at_ms, fields=fields)
-        return msgspec.structs.replace(reply, revisions=(second, first))
+        return msgspec.structs.replace(reply, revisions=(second, msgspec.structs.replace(first, was_rolled_out=True)))
 
 
-async def test_bad_revision_is_rolled_back_and_the_alert_stays_unacknowledged() -> None:
+async def with_bad_revision(later_events: int = 0) -> tuple[Quiet, AutoRemediator]:
+    """Return a node on which revision 2 of web crashes. `later_events` follow the rollout of revision 1."""
     control = Quiet()
     control.output = ["KeyError: 'MODE'"]
     control.admitted.at_ms = control.observation().at_ms
@@ -108,9 +112,23 @@ async def test_bad_revision_is_rolled_back_and_the_alert_stays_unacknowledged() 
         await control.deploy(DeployRequest(specs=(spec("web"),)), by=Author(actor="ann"))
     first = event(1, WEB, EventKind.ROLLOUT_COMPLETED)
     control.recorded.append(msgspec.structs.replace(first, revision=SpecRevision(1)))
+    control.recorded += [event(2 + number, PAY, EventKind.ALLOCATION_PLACED) for number in range(later_events)]
     crashing(control, WEB, REPLICA)
     config = AutoRemediateSection(actions=(RemedyAction.ROLLBACK,), after_s=0)
-    remedying = AutoRemediator(config, control, control.admitted, Endpoints(control).alerts, control, control)
+    return control, AutoRemediator(config, control, control.admitted, Endpoints(control).alerts, control, control)
+
+
+async def test_only_an_operator_goes_back_to_a_rollout_from_before_the_newest_events() -> None:
+    control, remedying = await with_bad_revision(EVENTS_LIMIT_MAX)
+    assert await remedying.remediate_once() is None
+
+    operator = Caller(actor="ann", origin="local", role=ApiRole.DEPLOYER)
+    reply = await Endpoints(control).alerts.remedies(operator, f"crash-loop:{WEB}")
+    assert [(remedy.action, remedy.revision) for remedy in reply.remedies] == [(RemedyAction.ROLLBACK, 1)]
+
+
+async def test_bad_revision_is_rolled_back_and_the_alert_stays_unacknowledged() -> None:
+    control, remedying = await with_bad_revision()
     done = await remedying.remediate_once()
     assert done is not None
     assert (done.action, done.revision) == (RemedyAction.ROLLBACK, 1)

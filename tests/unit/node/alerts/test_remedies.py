@@ -15,13 +15,15 @@ from orca.model.alert import AlertRule, AlertState, AlertView, CauseKind, Possib
 from orca.model.event import Severity
 from orca.model.ids import ServiceId, SpecRevision
 from orca.model.incident_evidence import ChangeSupport, RecentChange
-from orca.model.remedy import Remedy, RemedyAction
+from orca.model.remedy import CauseFix, Remedy, RemedyAction
 from tests.support.node.api.fake_node import spec
 from tests.support.orca.commands.views import NOW_MS, allocation_view, service
 from tests.unit.node.alerts.diagnosis.impact.test_assessment import alert as surge
 
 R, S = AlertRule, ChangeSupport
+ROLL_BACK = CauseFix(action=RemedyAction.ROLLBACK, service=ServiceId("default/web"))
 LIMITED: dict[str, Any] = {"resources": {"memory_bytes": 2**27}}
+STOP_FIRST = {"order": "stop-first", "max_surge": 0, "max_unavailable": 1}
 
 
 def offered(
@@ -31,6 +33,7 @@ def offered(
     completed: tuple[int, ...] = (1, 2),
     ready: bool = True,
     causes=(),
+    severity: Severity = Severity.WARNING,
     **fields: Any,
 ) -> tuple[Remedy, ...]:
     """For an alert that began after revision 3 was deployed."""
@@ -38,13 +41,13 @@ def offered(
     alert = AlertView(
         id=f"{rule.value}:default/web",
         rule=rule,
-        severity=Severity.ERROR,
+        severity=severity,
         state=AlertState.FIRING,
         subject="web",
         since_ms=NOW_MS,
         last_ms=NOW_MS,
         changes=(change,),
-        causes=causes or caused_by(CauseKind.OTHER, "orca rollback web"),
+        causes=causes or caused_by(CauseKind.OTHER, ROLL_BACK if change.is_blamed else None),
         facts=("it is so.",),
         service=ServiceId("default/web"),
     )
@@ -69,14 +72,17 @@ def actions(rule: AlertRule, **fields: Any) -> list[str]:
         (R.OUT_OF_MEMORY, LIMITED, ["rollback", "raise-memory"]),
         (R.OUT_OF_MEMORY, {**LIMITED, "support": S.POSSIBLE}, ["raise-memory"]),
         (R.OUT_OF_MEMORY, {"support": S.POSSIBLE}, []),
-        (R.QUEUE_FULL, {}, ["scale"]),
-        (R.QUEUE_FULL, {"ready": False}, []),
-        (R.QUEUE_FULL, {"singleton": {}, "deploy": {"order": "stop-first", "max_surge": 0, "max_unavailable": 1}}, []),
+        (R.QUEUE_FULL, {}, ["rollback", "scale"]),
+        (R.QUEUE_FULL, {"ready": False}, ["rollback"]),
+        (R.QUEUE_FULL, {"singleton": {}, "deploy": STOP_FIRST}, ["rollback"]),
         (R.SLOW_ANSWERS, {"support": S.POSSIBLE}, []),
+        (R.SLOW_ANSWERS, {"support": S.POSSIBLE, "severity": Severity.ERROR}, ["restart"]),
+        (R.WORK_STALLED, {}, ["rollback"]),
+        (R.WORK_STALLED, {"support": S.POSSIBLE}, ["restart"]),
         (R.UNHEALTHY, {}, ["rollback"]),
         (R.UNHEALTHY, {"support": S.POSSIBLE}, ["restart"]),
-        (R.NODE_FAILED, {}, []),
-        (R.DISK_PRESSURE, {}, []),
+        (R.NODE_FAILED, {"support": S.POSSIBLE}, []),
+        (R.DISK_PRESSURE, {"support": S.POSSIBLE}, []),
     ],
 )
 def test_alert_lists_matching_actions_most_likely_first(
@@ -89,7 +95,7 @@ def test_action_has_all_required_arguments() -> None:
     back, more = offered(R.OUT_OF_MEMORY, **LIMITED)
     assert (back.revision, more.memory_bytes) == (2, 2**28)
     assert more.text == "raise the memory limit of web from 128 MiB to 256 MiB"
-    (scale,) = offered(R.QUEUE_FULL)
+    (scale,) = offered(R.QUEUE_FULL, support=S.POSSIBLE)
     assert (scale.action, scale.replicas) == (RemedyAction.SCALE, 3)
 
 
@@ -104,6 +110,7 @@ def test_resolved_or_stopped_alert_has_no_actions() -> None:
         since_ms=NOW_MS,
         last_ms=NOW_MS,
         facts=("",),
+        service=view.id,
     )
     assert remedies_of(alert, view, spec("web"), ()) == ()
     firing = msgspec.structs.replace(alert, state=AlertState.FIRING)
@@ -112,22 +119,29 @@ def test_resolved_or_stopped_alert_has_no_actions() -> None:
     assert remedies_of(firing, stopped, spec("web"), ()) == ()
 
 
-def caused_by(kind, command=""):
-    return (PossibleCause(cause="", because="", command=command, kind=kind),)
+def caused_by(kind, fix=None):
+    cause = PossibleCause(cause="", because="", command="orca logs web", kind=kind)
+    return (cause if fix is None else cause.fixed_by(fix),)
 
 
 @pytest.mark.parametrize(
-    ("kind", "command", "expected"),
+    ("kind", "fix", "expected"),
     [
-        (CauseKind.CPU_LIMIT, "", ["scale"]),
-        (CauseKind.CONNECTION_LIMIT, "", []),
-        (CauseKind.OPEN_FILES_LIMIT, "", ["restart"]),
-        (CauseKind.APPLICATION_ERROR, "orca rollback web", ["rollback"]),
-        (CauseKind.INVALID_CONFIG, "orca secrets ls", []),
+        (CauseKind.CPU_LIMIT, None, ["scale"]),
+        (CauseKind.CONNECTION_LIMIT, None, []),
+        (CauseKind.OPEN_FILES_LIMIT, None, ["restart"]),
+        (CauseKind.APPLICATION_ERROR, ROLL_BACK, ["rollback"]),
+        (CauseKind.INVALID_CONFIG, None, []),
     ],
 )
-def test_action_follows_the_cause(kind, command, expected):
-    assert actions(R.SLOW_ANSWERS, causes=caused_by(kind, command)) == expected
+def test_action_follows_the_cause(kind, fix, expected):
+    assert actions(R.SLOW_ANSWERS, causes=caused_by(kind, fix)) == expected
+
+
+def test_text_of_a_command_decides_nothing():
+    cause = PossibleCause(cause="", because="", command="orca rollback web")
+    assert actions(R.ERROR_SURGE, causes=(cause,)) == []
+    assert actions(R.ERROR_SURGE, causes=(msgspec.structs.replace(cause, command="", fix=ROLL_BACK),)) == ["rollback"]
 
 
 @pytest.mark.parametrize(
@@ -166,11 +180,11 @@ def test_only_a_confirmed_change_is_rolled_back_unattended(support):
 
 def test_no_fix_rules_out_what_it_advises():
     wordings = ("restart", "roll ?back", "scale|(more|add) replicas(?! make it worse)")
-    commands = ("restart", "rollback", "scale", "start", "logs")
-    for kind, command, node in product(CauseKind, commands, ("", "n1")):
-        alert = surge(causes=caused_by(kind, f"orca {command} web"), root_node=node, facts=("It fails.",))
+    fixes = [msgspec.structs.replace(ROLL_BACK, action=action) for action in RemedyAction]
+    for kind, fix, node in product(CauseKind, (*fixes, None), ("", "n1")):
+        alert = surge(causes=caused_by(kind, fix), root_node=node, facts=("It fails.",))
         advice = alert_brief(alert, None).next_step
         refusal = why_no_remedy(alert)
         for wording in wordings:
             assert not all(re.search(wording, text, re.IGNORECASE) for text in (refusal, advice)), (refusal, advice)
-        assert command == "logs" or "No change to a service" not in refusal
+        assert fix is None or "No change to a service" not in refusal

@@ -10,18 +10,20 @@ from node.alerts.diagnosis.incident_grouping import merge_by_root, with_diagnosi
 from node.alerts.diagnosis.log_analysis import informative_lines
 from node.alerts.diagnosis.root_cause import diagnose
 from node.alerts.diagnosis.summary_parts import alert_brief
-from node.alerts.remedies import remedies_of, service_to_fix
-from node.alerts.summaries.summarizer import Summarizer
+from node.alerts.possible_causes import usual_causes
+from node.alerts.remedies import remedies_of, services_to_fix
 from node.core.credential_masking import MASK
 from orca.model.alert import AlertRule, AlertSummary, CauseKind, SummaryAuthor
 from orca.model.core_api_view import FieldChange, RevisionView, RolloutState
-from tests.support.node.api.fake_model import FakeModel, InstantCompletions
+from orca.model.ids import display_name
+from orca.model.incident_evidence import ChangeSupport
 from tests.support.orca.commands.views import allocation_view
 from tests.unit.node.alerts.diagnosis.test_root_cause import LOOP, SURGE, alert, project_of, service
 
 SINCE_MS = 1_000_000
 IMAGE = ("source.image", "app:1", "app:2")
 THEME = ("env.THEME", "light", "dark")
+READ_ONLY = ("source.read_only", False, True)
 BUG = "TypeError: 'NoneType' object is not iterable"
 WRONG_TYPE = "redis.exceptions.ResponseError: WRONGTYPE Operation against a key holding the wrong kind of value"
 OUTSIDE = "ERROR https://rates.example.com/v1 returned 503"
@@ -58,17 +60,23 @@ def project_with(*services):
     return replace(project, changed=tuple(project.observed.values()))
 
 
-def incident(*services):
-    """Return the alert of the first service, and its rollbacks."""
+def with_remedies(*services):
+    """Return the alert of the first service, and its remedies."""
     project, first = project_with(*services), services[0]
     found = diagnose(first.spec.id, project)
-    view = with_diagnosis(alert(first.rule, first.name, SINCE_MS), found)
+    view = replace(alert(first.rule, first.name, SINCE_MS), causes=tuple(usual_causes(first.rule, first.name)))
+    view = with_diagnosis(view, found)
     brief = alert_brief(view, found)
     summary = AlertSummary(text=brief.template, by=SummaryAuthor.TEMPLATE)
     view = replace(view, summary=summary, next_step=f"{brief.next_step}.")
-    target = project.observed[service_to_fix(view)]
-    remedies = remedies_of(view, target.view, target.spec, (1, 2, 3))
-    rollbacks = [(target.name, remedy.revision) for remedy in remedies if remedy.revision]
+    targets = (project.observed[target] for target in services_to_fix(view))
+    return view, [remedy for seen in targets for remedy in remedies_of(view, seen.view, seen.spec, (1, 2, 3))]
+
+
+def incident(*services):
+    """Return the alert of the first service, and its rollbacks."""
+    view, remedies = with_remedies(*services)
+    rollbacks = [(display_name(remedy.service), remedy.revision) for remedy in remedies if remedy.revision]
     assert ("orca rollback" in view.headline) == bool(rollbacks)
     return view, rollbacks
 
@@ -80,29 +88,31 @@ def test_restart_is_not_rolled_back(rule):
 
 
 @pytest.mark.parametrize(
-    ("line", "change", "support"),
+    ("line", "change", "support", "is_offered"),
     [
-        (BUG, IMAGE, "likely"),
-        (BUG, THEME, "possible"),
-        (BUG, ("labels.team", "a", "b"), "unrelated"),
-        ("KeyError: 'dark'", THEME, "confirmed"),
-        ("ERROR it is too dark", THEME, "possible"),
-        ("sqlite3.OperationalError: attempt to write a readonly database", ("source.read_only", False, True), "likely"),
-        ("OSError: No space left on device", IMAGE, "possible"),
-        ("FATAL: password authentication failed", IMAGE, "possible"),
-        ("FATAL: password authentication failed", ("env.DB_PASSWORD", "a", "b"), "likely"),
-        ("urllib.error.HTTPError: HTTP Error 500: Broken", IMAGE, "possible"),
-        ("sqlite3.OperationalError: unable to open database file", ("source.read_only", False, True), "likely"),
-        ("MemoryError", ("resources.memory_bytes", 200, 100), "likely"),
-        ("MemoryError", ("resources.memory_bytes", 100, 200), "possible"),
-        (OUTSIDE, IMAGE, "unrelated"),
-        (OUTSIDE, ("env.RATES", "https://fx.example.com", "https://rates.example.com"), "likely"),
+        (BUG, IMAGE, "likely", True),
+        (BUG, THEME, "possible", True),
+        (BUG, ("labels.team", "a", "b"), "unrelated", False),
+        ("KeyError: 'dark'", THEME, "confirmed", True),
+        ("ERROR it is too dark", THEME, "possible", True),
+        ("ERROR no such table: guests", THEME, "possible", True),
+        ("sqlite3.OperationalError: attempt to write a readonly database", READ_ONLY, "likely", True),
+        ("OSError: No space left on device", IMAGE, "possible", False),
+        ("OSError: Connection refused", THEME, "possible", False),
+        ("FATAL: password authentication failed", IMAGE, "possible", False),
+        ("FATAL: password authentication failed", ("env.DB_PASSWORD", "a", "b"), "likely", True),
+        ("urllib.error.HTTPError: HTTP Error 500: Broken", IMAGE, "possible", False),
+        ("sqlite3.OperationalError: unable to open database file", READ_ONLY, "likely", True),
+        ("MemoryError", ("resources.memory_bytes", 200, 100), "likely", True),
+        ("MemoryError", ("resources.memory_bytes", 100, 200), "unrelated", False),
+        (OUTSIDE, IMAGE, "unrelated", False),
+        (OUTSIDE, ("env.RATES", "https://fx.example.com", "https://rates.example.com"), "likely", True),
     ],
 )
-def test_own_change_is_rolled_back_only_if_it_fits_the_error(line, change, support):
+def test_own_change_is_named_and_offered_for_rollback_unless_the_error_points_away(line, change, support, is_offered):
     view, rollbacks = incident(deployed(web(line), change))
     assert view.changes[0].support.value == support
-    assert bool(rollbacks) == (change[0] in view.headline) == (support in {"likely", "confirmed"})
+    assert bool(rollbacks) == (change[0] in view.headline) == is_offered
 
 
 def test_rollback_goes_back_before_the_blamed_change():
@@ -110,8 +120,10 @@ def test_rollback_goes_back_before_the_blamed_change():
     assert (view.causes[0].command, rollbacks) == ("orca rollback web --to 1", [("web", 1)])
 
 
-def test_nothing_is_rolled_back_if_two_services_are_equally_suspect():
-    assert incident(deployed(web(WRONG_TYPE), IMAGE), REDIS, deployed(client("importer"), IMAGE))[1] == []
+def test_rollback_undoes_the_one_of_two_equal_suspects_that_the_headline_names():
+    view, rollbacks = incident(deployed(web(WRONG_TYPE), IMAGE), REDIS, deployed(client("importer"), IMAGE))
+    assert "revision 2 of web" in view.headline
+    assert rollbacks == [("web", 1)]
 
 
 def test_change_is_not_blamed_if_it_worked_for_minutes_or_the_error_is_older():
@@ -132,16 +144,17 @@ def test_neighbour_that_changed_shared_data_is_named_and_makes_one_incident():
     view, rollbacks = incident(*services, deployed(service("blog", 81), IMAGE, ago_s=5))
     assert 'revision 2 of importer changed env.WRITE from "set" to "hset"' in view.headline
     assert "bug" not in view.headline
-    assert rollbacks == [], "the data would stay as it is"
+    assert rollbacks == [("importer", 1)]
+    assert "does not undo what it wrote to redis" in with_remedies(*services)[1][0].because
 
     diagnoses = {name: diagnose(name, project_with(*services)) for name in ("default/web", "default/api")}
     assert len(merge_by_root([alert(SURGE, "web"), alert(SURGE, "api")], diagnoses)) == 1
 
 
-@pytest.mark.parametrize(("change", "expected"), [(("env.POOL", "5", "500"), [("importer", 1)]), (THEME, [])])
-def test_neighbour_that_took_all_connections_is_rolled_back(change, expected):
+@pytest.mark.parametrize("change", [("env.POOL", "5", "500"), ("env.LANES", "2", "90")])
+def test_neighbour_that_took_all_connections_is_rolled_back(change):
     seen = deployed(web("ERROR max number of clients reached"), THEME, ago_s=5)
-    assert incident(seen, REDIS, deployed(client("importer"), change))[1] == expected
+    assert incident(seen, REDIS, deployed(client("importer"), change))[1] == [("importer", 1)]
 
 
 @pytest.mark.parametrize(("is_new", "kind"), [(True, CauseKind.TIMEOUT), (False, CauseKind.APPLICATION_ERROR)])
@@ -156,17 +169,6 @@ def test_remark_before_the_error_is_evidence_in_a_noisy_log():
     noise = [f"WARNING option {letter} is old" for letter in "ghijklmnopq"]
     view, _ = incident(web(*noise, "INFO the price list is empty", BUG))
     assert "INFO the price list is empty" in [item.line for item in view.evidence]
-
-
-@pytest.mark.parametrize(
-    ("ratings", "is_chosen"), [({"FORMAT": 3.0}, True), ({}, False), ({"FORMAT": 3.0, "Deploy": 2.5}, False)]
-)
-def test_model_names_one_change_or_none_and_causes_no_rollback(ratings, is_chosen):
-    model = FakeModel()
-    model.reason, model.ratings = "", ratings
-    view, rollbacks = incident(deployed(web(BUG), THEME, ("env.FORMAT", "list", "map")))
-    text = Summarizer(InstantCompletions(model)).summary(view).text
-    assert ("env.FORMAT" in text, "env.THEME" in text, rollbacks) == (is_chosen, False, [])
 
 
 def test_long_command_is_shortened_to_its_difference_without_secrets():
@@ -195,14 +197,14 @@ def test_rejected_requests_are_blamed_on_the_limit_that_changed():
 def test_thread_that_died_in_a_past_outage_needs_a_restart():
     worker = web("ConnectionError: redis:6379: Connection refused", rule=AlertRule.WORK_STALLED)
     replica = replace(allocation_view("redis", 0, 1, ready=True), since_ms=SINCE_MS - 20_000)
-    view, _ = incident(worker, replace(REDIS, view=replace(REDIS.view, allocations=(replica,))))
-    assert service_to_fix(view) == "default/web"
-    assert [remedy.action.value for remedy in remedies_of(view, worker.view, worker.spec, ())] == ["restart"]
+    _, remedies = with_remedies(worker, replace(REDIS, view=replace(REDIS.view, allocations=(replica,))))
+    assert [(remedy.action.value, remedy.service) for remedy in remedies] == [("restart", "default/web")]
 
 
 def test_value_in_every_log_line_confirms_nothing():
     seen = web("INFO r2041 started", "INFO r2041 sent mail", "ERROR r2041 the vault is sealed")
-    assert incident(deployed(seen, ("env.RELEASE", "r2040", "r2041")))[1] == []
+    view, _ = incident(deployed(seen, ("env.RELEASE", "r2040", "r2041")))
+    assert view.changes[0].support is ChangeSupport.POSSIBLE
 
 
 def failing_after(seen, worked_s, ago_s=8):
@@ -284,20 +286,9 @@ def test_server_that_was_shut_down_needs_a_restart_by_an_operator(logs, is_resta
     assert remedies == [("restart", True)] * is_restarted
 
 
-def test_advice_leads_to_the_change_that_the_model_chose():
-    model = FakeModel()
-    model.reason, model.ratings = "", {"TENANT": 3.0}
-    seen = deployed(web("ERROR no such table: guests"), THEME, ("env.TENANT", "a", "b"))
-    view = Summarizer(InstantCompletions(model)).with_summary(incident(seen)[0])
-
-    assert view.next_step.startswith("Check env.TENANT first; see `orca history web`. If that is not the cause, run")
-    assert view.summary.text.endswith(view.next_step)
-    assert view.summary.text.count("migrations") == 1
-    assert remedies_of(view, seen.view, seen.spec, (1,)) == ()
-
-
 def test_masked_credential_in_an_error_confirms_nothing():
-    assert incident(deployed(web(f"ERROR the vault {MASK} is sealed"), ("env.MAIL", "", MASK)))[1] == []
+    view, _ = incident(deployed(web(f"ERROR the vault {MASK} is sealed"), ("env.MAIL", "", MASK)))
+    assert view.changes[0].support is ChangeSupport.POSSIBLE
 
 
 def test_later_revisions_are_not_undone_unattended():

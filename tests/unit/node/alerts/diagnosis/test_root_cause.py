@@ -204,11 +204,12 @@ def test_recent_revision_is_evidence_without_its_secret_values():
         FieldChange(key="command", before="", after='["redis-server","--requirepass","k3g"]'),
     )
     revision = RevisionView(
-        revision=1, created_at_ms=0, cause="", workload="", replicas=1, is_current=True, fields=fields
+        revision=2, created_at_ms=0, cause="", workload="", replicas=1, is_current=True, fields=fields
     )
-    seen = replace(api("KeyError: 'MODE'", rule=LOOP), revisions=(revision,))
+    seen = api("KeyError: 'MODE'", rule=LOOP)
+    seen = replace(seen, view=replace(seen.view, revision=2), revisions=(revision,))
     recent, old = (diagnose(seen.spec.id, project_of(replace(seen, since_ms=ms))) for ms in (5_000, 5_000_000))
-    assert "revision 1 of api changed env.DB_PASSWORD (value not shown), removed env.MODE" in str(recent.evidence)
+    assert "revision 2 of api changed env.DB_PASSWORD (value not shown), removed env.MODE" in str(recent.evidence)
     assert not any(secret in str(recent) for secret in ("hunter2", "k3g"))
     assert [one.causes[0].command for one in (recent, old)] == ["orca rollback api", "orca export api"]
 

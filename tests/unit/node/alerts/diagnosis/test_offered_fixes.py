@@ -1,0 +1,149 @@
+"""From an incident to the fixes that an operator is offered, of which automatic remediation takes none."""
+
+import pytest
+from msgspec.structs import replace
+
+from node.alerts.diagnosis.observations import SecretChange
+from node.alerts.remediation_policy import allowed
+from node.alerts.remedies import why_no_remedy
+from orca.config import AutoRemediateSection
+from orca.model.alert import AlertRule
+from orca.model.core_api_view import RolloutState
+from orca.model.ids import display_name
+from orca.model.job_derivation import DEPLOY_JOB
+from orca.model.remedy import RemedyAction
+from orca.model.spec import MountSpec, ScheduleSpec
+from tests.unit.node.alerts.diagnosis.test_change_causes import (
+    BUG,
+    IMAGE,
+    REDIS,
+    SINCE_MS,
+    THEME,
+    WRONG_TYPE,
+    client,
+    deployed,
+    web,
+    with_remedies,
+)
+from tests.unit.node.alerts.diagnosis.test_root_cause import LOOP, SURGE, service, stopped
+
+EVERYTHING = AutoRemediateSection(actions=tuple(set(RemedyAction) - {RemedyAction.START}))
+STALLED = AlertRule.WORK_STALLED
+UPSTREAM = 'while reading response header from upstream, upstream: "http://198.18.0.7:8000/"'
+BIG_HEADER = f"[error] upstream sent too big header {UPSTREAM}"
+TIMED_OUT = f"[error] upstream timed out (110: Connection timed out) {UPSTREAM}"
+BACK = service("back", 8000)
+
+
+def front(line):
+    return service("front", 80, line, rule=SURGE, env={"BACKEND": "http://back:8000"})
+
+
+def with_view(seen, **fields):
+    return replace(seen, view=replace(seen.view, **fields))
+
+
+def rolling_out(seen):
+    return with_view(seen, rollout=replace(seen.view.rollout, state=RolloutState.PROGRESSING))
+
+
+def offers(*services):
+    return [f"{remedy.action.value} {display_name(remedy.service)}" for remedy in with_remedies(*services)[1]]
+
+
+IMPORTER = deployed(client("importer"), IMAGE)
+MIGRATION = service("web-before", 80, BUG, rule=LOOP, labels={DEPLOY_JOB: "web"})
+CASES = {
+    "own setting that only precedes the error": ([deployed(web(BUG), THEME)], ["rollback web"]),
+    "own image that never started": (
+        [rolling_out(deployed(web("PermissionError: Permission denied", rule=LOOP), IMAGE))],
+        ["rollback web"],
+    ),
+    "own image behind a full queue": ([deployed(web(BUG, rule=AlertRule.QUEUE_FULL), IMAGE)], ["rollback web"]),
+    "own replica count that the error names": (
+        [deployed(web("ERROR too many connections for replicas 4000"), ("replicas", 2, 4000))],
+        ["rollback web"],
+    ),
+    "backend": ([front(BIG_HEADER), deployed(BACK, THEME)], ["rollback back"]),
+    "impatient client": ([deployed(front(TIMED_OUT), THEME), BACK], ["rollback front"]),
+    "neighbour": ([web(WRONG_TYPE), REDIS, IMPORTER], ["rollback importer"]),
+    "one-shot job": ([web(WRONG_TYPE), REDIS, with_view(IMPORTER, is_job=True)], ["rollback importer"]),
+    "scheduled job": (
+        [web(WRONG_TYPE), REDIS, with_view(IMPORTER, schedule=ScheduleSpec(cron="* * * * *"))],
+        ["rollback importer"],
+    ),
+    "deploy job": ([deployed(MIGRATION, IMAGE), deployed(web(rule=None), IMAGE, ago_s=700)], ["rollback web"]),
+    "dead thread": ([web(BUG, rule=STALLED)], ["restart web"]),
+    "dead thread after a lock": ([web("OperationalError: database is locked", rule=STALLED)], ["restart web"]),
+    "dead thread of a new image": ([deployed(web(BUG, rule=STALLED), IMAGE)], ["rollback web"]),
+    "dead thread after a neighbour's image": (
+        [web(WRONG_TYPE, rule=STALLED), REDIS, IMPORTER],
+        ["rollback importer", "restart web"],
+    ),
+    "dead thread after a neighbour's setting": (
+        [web(BUG, rule=STALLED), REDIS, deployed(client("importer"), THEME)],
+        ["restart web", "rollback importer"],
+    ),
+    "dead thread that fails the health check": (
+        [service("web", 80, BUG, rule=AlertRule.UNHEALTHY, failure="HTTP 503")],
+        ["restart web"],
+    ),
+    "hung server": ([web(rule=AlertRule.SLOW_ANSWERS)], ["restart web"]),
+    "hung backend": ([front(TIMED_OUT), BACK], ["restart back"]),
+    "server that was shut down after a deploy": (
+        [deployed(web(rule=AlertRule.SERVER_EXITED), THEME)],
+        ["rollback web", "restart web"],
+    ),
+}
+
+
+@pytest.mark.parametrize(("services", "expected"), CASES.values(), ids=CASES)
+def test_fix_is_offered_to_an_operator_and_never_taken_automatically(services, expected):
+    assert offers(*services) == expected
+    assert allowed(with_remedies(*services)[1], EVERYTHING) is None
+
+
+@pytest.mark.parametrize(
+    ("seen", "action"),
+    [
+        (deployed(web("KeyError: 'dark'"), THEME), RemedyAction.ROLLBACK),
+        (web("OSError: Too many open files"), RemedyAction.RESTART),
+        (service("web", 80, rule=AlertRule.UNHEALTHY, failure="HTTP 503"), RemedyAction.RESTART),
+        (deployed(service("web", 80, rule=AlertRule.UNHEALTHY, failure="HTTP 503"), THEME), RemedyAction.RESTART),
+    ],
+)
+def test_certain_fix_is_taken_automatically(seen, action):
+    assert allowed(with_remedies(seen)[1], EVERYTHING).action is action
+
+
+@pytest.mark.parametrize(
+    "backend",
+    [
+        pytest.param(replace(deployed(BACK, THEME), rollback_scope=""), id="would lose data"),
+        pytest.param(with_view(deployed(BACK, THEME), restore="running"), id="is being restored"),
+        pytest.param(
+            replace(deployed(BACK, THEME), secrets=(SecretChange(name="key", at_ms=SINCE_MS - 9000, actor="ann"),)),
+            id="would keep its new secret",
+        ),
+    ],
+)
+def test_blamed_backend_is_not_rolled_back_if_it(backend):
+    view, remedies = with_remedies(front(BIG_HEADER), backend)
+    assert "revision 2 of back" in view.headline
+    assert remedies == []
+
+
+def test_project_that_must_go_back_as_a_whole_gets_its_command():
+    view, remedies = with_remedies(front(BIG_HEADER), replace(deployed(BACK, THEME), rollback_scope="default/"))
+    assert remedies == []
+    assert "`orca rollback default/`" in why_no_remedy(view)
+
+
+def test_rollback_does_not_start_a_neighbour_that_was_stopped():
+    assert offers(web(WRONG_TYPE), REDIS, stopped(IMPORTER)) == []
+
+
+def test_server_with_data_is_not_restarted_for_a_timeout():
+    store = service("back", 8000, mounts=(MountSpec(source="data", target="/data"),))
+    assert offers(front(TIMED_OUT), store) == []
+    assert offers(web("redis.exceptions.TimeoutError: Timeout reading from redis:6379"), REDIS) == []
