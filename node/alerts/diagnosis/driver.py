@@ -140,10 +140,6 @@ class Diagnoser:
             observation=at, summary=summary, causes=found.causes, evidence=found.evidence, root_service=found.root
         )
 
-    def can_roll_back_alone(self, service: ServiceId) -> bool:
-        """Return whether a rollback of only `service` is safe, and leaves its project on one release."""
-        return self._collector.cluster.rollback_scope(service) in {None, display_name(service)}
-
     def is_being_updated(self, service: ServiceId) -> bool:
         """Return whether an update has shut the project of `service`, so that nothing else may change it."""
         return is_shut(self._collector.cluster.state(), split_service_id(service)[0])
