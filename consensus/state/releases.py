@@ -14,9 +14,11 @@ from typing import TypeAlias
 from consensus.state.cluster import ClusterState
 from consensus.state.records import RevisionRecord, ServiceRecord
 from orca.model.allocation import Phase
-from orca.model.ids import ProjectName, ServiceId, ServiceName, SpecRevision, display_name, service_id
+from orca.model.core_api_view import RolloutState
+from orca.model.ids import ProjectName, ServiceId, ServiceName, SpecRevision, service_id
 from orca.model.image_pin import pin_of
 from orca.model.job_derivation import DEPLOY_JOB, is_healthy_on_completion, is_run
+from orca.model.remedy import CauseFix, RemedyAction
 from orca.model.spec import ServiceSpec, WasmModule
 from orca.model.storage import written_volumes
 
@@ -140,25 +142,41 @@ def restored_revisions(state: ClusterState, project: ProjectName, number: int) -
     return [revision for revision in found if revision is not None]
 
 
-def rollback_scope(state: ClusterState, record: ServiceRecord) -> str:
-    """Return the argument of the `orca rollback` that undoes the current revision without mixing releases, if any.
+def suggested_rollback(state: ClusterState, service: ServiceId) -> CauseFix | None:
+    """Return the rollback that undoes the current revision without mixing releases; None if none is safe.
 
     A deploy job stands for its service: rolling back the job itself would run an earlier migration again.
     """
+    alone = CauseFix(action=RemedyAction.ROLLBACK, service=service)
+    record = state.services.get(service)
+    if record is None:
+        return alone
+
     project = record.spec.project
     if is_run(record.spec):
         owner = state.services.get(service_id(project, ServiceName(record.spec.labels.get(DEPLOY_JOB, ""))))
         is_current = owner is not None and not is_run(owner.spec) and owner.current.at_ms == record.current.at_ms
-        return rollback_scope(state, owner) if owner is not None and is_current else ""
-    if record.rollout.is_way_back:
-        return ""
+        return suggested_rollback(state, owner.id) if owner is not None and is_current else None
+
+    released = [
+        other for other in state.service_table.of_projects(project) if other.current.at_ms == record.current.at_ms
+    ]
+    if record.rollout.is_way_back or not all(map(_may_roll_back, released)):
+        return None
+
     last = state.releases.get(project)
     if last is not None and not last.removed and last.number == release_number(record.current):
         targets = project_targets(state, project, last.number)
         followers = followers_of(record, services_of(state, project))
-        if targets.get(record.id) and any(follower.id in targets for follower in followers):
-            return f"{project}/"
-    return display_name(record.id)
+        if targets.get(service) and any(follower.id in targets for follower in followers):
+            return CauseFix(action=RemedyAction.ROLLBACK, service=service, is_of_project=True)
+    return alone
+
+
+def _may_roll_back(record: ServiceRecord) -> bool:
+    """A rollout that did not complete may always be undone."""
+    earlier = next((old.spec for old in reversed(record.revisions) if old.spec != record.spec), record.spec)
+    return record.rollout.state is not RolloutState.COMPLETED or is_safe_rollback(record.spec, earlier)
 
 
 def is_safe_rollback(current: ServiceSpec, earlier: ServiceSpec) -> bool:

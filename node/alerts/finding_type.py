@@ -4,15 +4,13 @@ import msgspec
 
 from orca.model.alert import AlertRule
 from orca.model.event import VolumeSize
-from orca.model.ids import SpecRevision
 
 
 class Finding(msgspec.Struct, frozen=True, kw_only=True):
     """The counts and names of one alert.
 
     `count` events from `replicas` replicas on `nodes` within `span_s`. `exit_codes` pairs each code with its count.
-    `new_revision` was deployed shortly before the first event. `figures` are the metrics of the newest events,
-    and `reason` is the last error.
+    `figures` are the metrics of the newest events, and `reason` is the last error.
     """
 
     rule: AlertRule
@@ -24,7 +22,6 @@ class Finding(msgspec.Struct, frozen=True, kw_only=True):
     nodes: tuple[str, ...]
     span_s: int
     exit_codes: tuple[tuple[int, int], ...] = ()
-    new_revision: SpecRevision | None = None
     largest_volume: VolumeSize | None = None
     reason: str = ""
     figures: frozenset[str] = frozenset()

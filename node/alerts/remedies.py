@@ -118,16 +118,11 @@ def _has_rule(alert: AlertView, rules: Collection[AlertRule]) -> bool:
 
 
 def _bring_back(alert: AlertView, service: ServiceView) -> Remedy | None:
-    if _kind(alert) is not CauseKind.DEPENDENCY_DOWN or service.id != alert.root_service:
-        return None
-    if service.is_job or service.schedule is not None:
-        return None
-
     name = display_name(service.id)
     because = f"it is stopped, and {alert.subject} needs it"
-    if service.is_stopped:
+    if _fix(alert) == CauseFix(action=RemedyAction.START, service=service.id):
         return Remedy(action=RemedyAction.START, service=service.id, text=f"start {name}", because=because)
-    if not service.replicas and not service.sleeps:
+    if _fix(alert) == CauseFix(action=RemedyAction.SCALE, service=service.id):
         text = f"scale {name} from 0 to 1 replica"
         return Remedy(action=RemedyAction.SCALE, service=service.id, text=text, because=because, replicas=1)
     return None

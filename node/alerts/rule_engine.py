@@ -28,9 +28,6 @@ from orca.model.units import WallMs, is_in_future
 QUOTES_MAX: Final = 5
 EVENTS_KEPT_MAX: Final = 100
 """The newest events kept per replica in one case."""
-DEPLOYED_LATELY_S: Final = 600
-
-
 SAME_MS: Final = 10_000
 """Reports of a member's failure within this time count as one, since several nodes observe it."""
 
@@ -218,7 +215,6 @@ class _Evaluation:
         self.ends = sorted((at_ms, key) for key, at_ms in resolved.items())
         self.cases: dict[str, _Case] = {}
         self.exits: dict[ServiceId, list[NodeEvent]] = {}
-        self.deployed: dict[ServiceId, NodeEvent] = {}
         self.changes: dict[ServiceId, list[NodeEvent]] = {}
         self.was_up: dict[str, None] = {}
 
@@ -256,13 +252,11 @@ class _Evaluation:
             self._note(event, event.service)
 
     def _note(self, event: NodeEvent, service: ServiceId) -> None:
-        """Keep the exits, deploys and changes that evidence may need."""
+        """Keep the exits and changes that evidence may need."""
         if event.kind is EventKind.ALLOCATION_EXITED:
             known = self.exits.setdefault(service, [])
             known.append(event)
             del known[:-EVENTS_KEPT_MAX]
-        elif event.kind is EventKind.SERVICE_DEPLOYED:
-            self.deployed[service] = event
         if event.kind in CHANGES:
             self.changes.setdefault(service, []).append(event)
 
@@ -443,14 +437,10 @@ def _finding(case: _Case, book: _Evaluation, names: Mapping[NodeId, str]) -> Fin
     events = case.described
     first, last = events[0], events[-1]
     codes: dict[int, int] = {}
-    deployed: NodeEvent | None = None
     if case.service is not None:
         for one in () if case.spec.rule is AlertRule.ROLLOUT_FAILED else book.exits.get(case.service, ()):
             if first.at_ms - 1000 <= one.at_ms <= last.at_ms and one.exit_code is not None:
                 codes[one.exit_code] = codes.get(one.exit_code, 0) + 1
-        deployed = book.deployed.get(case.service)
-    is_new = deployed is not None and 0 <= first.at_ms - deployed.at_ms <= DEPLOYED_LATELY_S * 1000
-    is_new &= schedule_of(last) is None  # every run is deployed just before it starts
     node = case.node
     name = display_name(case.service) if case.service is not None else case.subject
     detail = case.subject.partition("#" if case.spec.rule is AlertRule.OWN else "/")[2]
@@ -465,7 +455,6 @@ def _finding(case: _Case, book: _Evaluation, names: Mapping[NodeId, str]) -> Fin
         nodes=tuple(sorted({names.get(one.node, str(one.node)) for one in events})),
         span_s=(last.at_ms - first.at_ms) // 1000,
         exit_codes=tuple(sorted(codes.items())),
-        new_revision=deployed.revision if deployed is not None and is_new else None,
         reason=failure_reason(last),
         figures=frozenset(one.figure for one in events[-QUOTES_MAX:]),
         largest_volume=last.largest_volume,

@@ -13,8 +13,6 @@ def facts_of(finding: Finding) -> tuple[str, ...]:
         sentences.append(f"Exit codes: {codes}.")
     if finding.failed_runs > 1:
         sentences.append(f"At least {finding.failed_runs} runs have failed since the last success.")
-    if finding.new_revision is not None:
-        sentences.append(f"Revision {finding.new_revision} was deployed shortly before.")
     return tuple(sentences)
 
 

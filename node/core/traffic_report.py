@@ -40,11 +40,15 @@ class TrafficReport(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Rejection(msgspec.Struct, frozen=True):
-    """A path that used to work and now gets `status`. It has `share` of its service's requests."""
+    """A path that used to work and now gets `status`. It has `share` of its service's requests.
+
+    `at_s` is the time of its last rejection, counted as in `RecentRequests`. Older nodes do not report it.
+    """
 
     path: str
     status: int
     share: Annotated[float, msgspec.Meta(ge=0, le=1)]
+    at_s: int = 0
 
 
 class RecentRequests(msgspec.Struct, frozen=True, kw_only=True):

@@ -5,7 +5,7 @@ Nearness in time makes a change only *possible*. It is *likely* if it is also of
 or a volume with the failing service, can do harm only through what they share.
 
 The summary names one *suspect*: a likely or confirmed change, or else a possible one that nothing speaks against. This
-is the only place that recommends a rollback, which undoes the suspect.
+is the only place that recommends a rollback, which undoes the suspect unless a later revision has ended the failure.
 """
 
 from collections.abc import Iterator
@@ -26,17 +26,17 @@ from node.alerts.diagnosis.changed_fields import (
 )
 from node.alerts.diagnosis.evidence import RECENT_MS, changed_ms, recent_secrets
 from node.alerts.diagnosis.log_analysis import SUSPECT_WEIGHT, Line
-from node.alerts.diagnosis.observations import SLOW_RULES, Observation
+from node.alerts.diagnosis.observations import REQUEST_RULES, SLOW_RULES, Observation
 from node.alerts.diagnosis.result import CONNECTION_ERRORS, Diagnosis, Project
 from node.alerts.log_message import is_message, message_of
 from node.core.redaction import quotable
+from node.monitoring.timeseries.handovers import Handover
 from orca.model.alert import AlertRule, CauseKind, Evidence, EvidenceKind, PossibleCause
 from orca.model.core_api_view import FieldChange, RevisionView, RolloutState
-from orca.model.ids import ServiceName, SpecRevision, display_name, service_id
+from orca.model.ids import ServiceId, SpecRevision, display_name
 from orca.model.incident_evidence import ChangeSupport, RecentChange
-from orca.model.job_derivation import DEPLOY_JOB
 from orca.model.references.mentions import is_server_of
-from orca.model.remedy import CauseFix, RemedyAction
+from orca.model.remedy import CauseFix
 from orca.model.run_names import owner_of
 from orca.model.storage import volumes_of, written_volumes
 
@@ -64,7 +64,26 @@ def with_changes(found: Diagnosis, seen: Observation, project: Project) -> Diagn
         return found
     if root.rule is AlertRule.VOLUME_LOST:
         return found  # a rollback brings no data back
-    return _ChangeCheck(found, seen, root, project).diagnosis()
+    found = _ChangeCheck(found, seen, root, project).diagnosis()
+
+    # An alert outlasts its cause. Blaming the revision that has taken over would advise undoing the cure.
+    involved = {seen.view.id, root.view.id, found.suspect and found.suspect.service}
+    for changed in project.changed:
+        if changed.view.id in involved and _has_ended_failure(changed, seen, project):
+            text = f"of a fault that has not recurred with revision {changed.view.revision} of {changed.name}"
+            cause = PossibleCause(cause=text, because="no request has failed", command=f"orca history {changed.name}")
+            return Diagnosis(root=seen.view.id, causes=(cause,), is_recovering=True)
+    return found
+
+
+def _has_ended_failure(changed: Observation, seen: Observation, project: Project) -> bool:
+    traffic, rollout = project.traffic.get(seen.view.id), changed.view.rollout
+    if seen.rule not in REQUEST_RULES or traffic is None or traffic.uncounted_nodes:
+        return False
+    if rollout.state is not RolloutState.COMPLETED or (rollout.ended_at_ms or 0) < seen.onset_ms:
+        return False
+    handover = Handover(changed_ms(replace(changed, since_ms=seen.now_ms)), rollout.ended_at_ms or 0)
+    return traffic.times.has_recovered_with(handover, seen.since_ms)
 
 
 class _ChangeCheck:
@@ -82,6 +101,11 @@ class _ChangeCheck:
         used = (project.observed[service] for service in root.dependencies if service in project.observed)
         self._server = next((other.view.id for other in used if is_server_of(found.line, other.spec)), None)
         """The dependency whose error the root reports."""
+        self._is_of_surroundings = found.kind in _OF_SURROUNDINGS or bool(SERVER_ERROR.search(self._error))
+        self._is_waiting = found.kind is _K.OTHER and bool(self._error) and seen.rule in SLOW_RULES
+        """A slow service whose log shows what it waits for would wait with any code."""
+        self._restored: set[tuple[ServiceId, SpecRevision, str]] = set()
+        """The changes that only undo a recent one."""
 
     def diagnosis(self) -> Diagnosis:
         changes = [change for changed in self._services.values() for change in self._changes_of(changed)]
@@ -101,11 +125,13 @@ class _ChangeCheck:
             found = replace(found, causes=(cause, *found.causes[1:]), advice=advice, is_clear=False)
         return self._blaming(found, best) if self._is_suspect(best) else found
 
-    def _rank(self, change: RecentChange) -> tuple[int, bool, int, bool]:
-        return list(_S).index(change.support), not self._is_suspect(change), -change.at_ms, bool(change.shared)
+    def _rank(self, change: RecentChange) -> tuple[bool, int, int, bool]:
+        return not self._is_suspect(change), list(_S).index(change.support), -change.at_ms, bool(change.shared)
 
     def _is_suspect(self, change: RecentChange) -> bool:
         found, root = self._found, self._root
+        if (change.service, change.revision, change.key) in self._restored and found.kind is not _K.SCHEMA_MISMATCH:
+            return False  # a return to what worked is harmless, unless old code does not fit a newer schema
         if change.support is not _S.POSSIBLE or change.revision == 1:
             return change.is_blamed
         if change.shared and change.service not in found.affected:
@@ -119,16 +145,9 @@ class _ChangeCheck:
             return False
 
         has_never_worked = bool(root.failures) and root.view.rollout.state is not RolloutState.COMPLETED
+        is_elsewhere = self._is_of_surroundings or self._is_waiting
         # Beside an outside error, only a setting of that call is possible at all.
-        return has_never_worked or bool(found.affected or self._outside_error) or not self._is_of_surroundings()
-
-    def _is_of_surroundings(self) -> bool:
-        """Return whether the error points away from the service, so that an earlier revision would have it too."""
-        return self._found.kind in _OF_SURROUNDINGS or bool(SERVER_ERROR.search(self._error)) or self._is_waiting()
-
-    def _is_waiting(self) -> bool:
-        """A slow service whose log shows what it waits for would wait with any code."""
-        return self._found.kind is _K.OTHER and bool(self._error) and self._seen.rule in SLOW_RULES
+        return has_never_worked or bool(found.affected or self._outside_error) or not is_elsewhere
 
     def _changes_of(self, changed: Observation) -> Iterator[RecentChange]:
         shared = self._shared_with(changed)
@@ -150,7 +169,7 @@ class _ChangeCheck:
         since_ms = self._seen.since_ms
         # A rollout may take longer than `RECENT_MS` to fail.
         is_rolling = changed is self._root and changed.view.rollout.state is not RolloutState.COMPLETED
-        values: dict[str, str] = {}
+        newest: dict[str, tuple[SpecRevision, str]] = {}
         for revision in changed.revisions:
             is_recent = since_ms - RECENT_MS <= revision.created_at_ms or (is_rolling and revision.is_current)
             if revision.revision > changed.revision or not is_recent:
@@ -158,8 +177,10 @@ class _ChangeCheck:
             if revision.revision == 1 and 0 < self._seen.ready_ms < revision.created_at_ms <= since_ms:
                 yield revision, _CREATED
             for field in fields_of(revision):
-                is_undone = values.setdefault(field.key, field.after) == field.before
-                if revision.created_at_ms <= since_ms and not is_undone:
+                last_revision, value = newest.setdefault(field.key, (revision.revision, field.after))
+                if value == field.before:
+                    self._restored.add((changed.view.id, last_revision, field.key))
+                elif revision.created_at_ms <= since_ms:
                     yield revision, field
 
     def _is_own(self, changed: Observation) -> bool:
@@ -223,10 +244,10 @@ class _ChangeCheck:
             fits = True
         elif is_program(field) and self._found.affected and not (root.failures or root.dependencies):
             fits = kind not in _OF_DATA  # a server is the surroundings of its clients
-        elif kind in _OF_SURROUNDINGS or SERVER_ERROR.search(self._error):
+        elif self._is_of_surroundings:
             fits = False
         else:
-            fits = is_program(field) and not self._is_waiting()
+            fits = is_program(field) and not self._is_waiting
             if root.is_shielded and not fits:
                 return _S.LIKELY
 
@@ -282,23 +303,19 @@ class _ChangeCheck:
 
 def _rollback_of(changed: Observation, change: RecentChange) -> CauseFix | None:
     """Return the rollback that undoes `change`; None if there is none, or it is unsafe or already under way."""
-    view = changed.view
-    if change.revision == 1 or changed.is_stopped or changed.rollback_scope == "":
+    view, fix = changed.view, changed.rollback
+    if fix is None or change.revision == 1 or changed.is_stopped or changed.revision != view.revision:
         return None
-    if view.rollout.is_way_back or changed.revision != view.revision:
-        return None
+    is_rolling = view.rollout.state is RolloutState.PROGRESSING and not changed.failures
+    if is_rolling and view.rollout.started_at_ms > changed.since_ms:
+        return None  # the cure may be under way
     if any(not secret.is_deployed for secret in recent_secrets(changed)):
         return None  # a rollback keeps the new value
     if change.key == "replicas" and changed.spec.scale is not None:
         return None  # and the count of an autoscaled service
 
-    fix = CauseFix(action=RemedyAction.ROLLBACK, service=view.id)
-    if changed.rollback_scope == f"{view.project}/":
-        return replace(fix, is_of_project=True)
-    if DEPLOY_JOB in changed.spec.labels:
-        # Rolling back the job itself would run an earlier migration again.
-        return replace(fix, service=service_id(view.project, ServiceName(changed.spec.labels[DEPLOY_JOB])))
-    if change.revision < view.revision or change.key == "replicas":
+    is_alone = fix.service == view.id and not fix.is_of_project
+    if is_alone and (change.revision < view.revision or change.key == "replicas"):
         return replace(fix, revision=SpecRevision(change.revision - 1))
     return fix
 

@@ -3,16 +3,15 @@
 from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass
 
-from consensus.state.cluster import ClusterState, ServiceRecord
+from consensus.state.cluster import ClusterState
 from consensus.state.host_ties import home_of
-from consensus.state.releases import is_safe_rollback, rollback_scope
 from consensus.state.volume_queries import data_nodes, slots_of
 from node.alerts.diagnosis.host_faults import HostState
 from node.alerts.diagnosis.observations import SecretChange
 from node.app_data.outage_recovery import recovery_advice
 from node.workloads.stale_status import known_nodes, mark_services
 from orca.model.connectivity import network_id
-from orca.model.core_api_view import RolloutState, ServiceView
+from orca.model.core_api_view import ServiceView
 from orca.model.ids import NodeId, ServiceId
 from orca.model.job_derivation import is_run
 from orca.model.member_view import MemberView
@@ -67,16 +66,6 @@ class ClusterReader:
         home = home_of(state, spec)
         return frozenset(found if home is None else {home, *found})
 
-    def rollback_scope(self, service: ServiceId) -> str | None:
-        """Return the service or project to roll back if the revision of `service` is faulty; empty if none is safe."""
-        state = self.state()
-        record = state.services.get(service)
-        if record is None:
-            return None
-        deploy = (record.spec.project, record.current.at_ms)
-        released = (other for other in state.services.values() if (other.spec.project, other.current.at_ms) == deploy)
-        return rollback_scope(state, record) if all(map(_may_roll_back, released)) else ""
-
     def changed_since(self, specs: Collection[ServiceSpec], since_ms: int) -> list[ServiceSpec]:
         """Return those of `specs` that got a revision since then, the latest first. A run is not a change."""
         records = self.state().services
@@ -110,9 +99,3 @@ class ClusterReader:
                 yield SecretChange(
                     name=name, at_ms=one.updated_at_ms, actor=one.updated_by, is_deployed=one.is_deployed
                 )
-
-
-def _may_roll_back(record: ServiceRecord) -> bool:
-    """A rollout that did not complete may always be undone."""
-    earlier = next((old.spec for old in reversed(record.revisions) if old.spec != record.spec), record.spec)
-    return record.rollout.state is not RolloutState.COMPLETED or is_safe_rollback(record.spec, earlier)

@@ -8,6 +8,7 @@ from typing import Final
 import msgspec
 import trio
 
+from consensus.state.releases import suggested_rollback
 from node.alerts.diagnosis.busy_hosts import BusyHosts, ReadSeries
 from node.alerts.diagnosis.cluster_reader import ClusterReader
 from node.alerts.diagnosis.evidence import RECENT_MS
@@ -168,7 +169,7 @@ class Collector:
                 revisions=self._services.history(spec.id).revisions,
                 dependencies=dependencies_of(spec, specs, (), ()),
                 secrets=tuple(self.cluster.secret_changes(spec)),
-                rollback_scope=self.cluster.rollback_scope(spec.id),
+                rollback=suggested_rollback(self.cluster.state(), spec.id),
             )
 
     async def stranded(self, faults: Sequence[HostFault]) -> Stranded:
@@ -260,7 +261,7 @@ class Collector:
             secrets=tuple(self.cluster.secret_changes(reply.spec)),
             onset_ms=began_ms,
             until_ms=until_ms,
-            rollback_scope=self.cluster.rollback_scope(service),
+            rollback=suggested_rollback(self.cluster.state(), service),
             now_ms=round_.now_ms if alert is None or alert.resolved_at_ms is None else alert.last_ms,
         )
 

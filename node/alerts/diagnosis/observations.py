@@ -13,22 +13,15 @@ from orca.model.event import EventKind, NodeEvent
 from orca.model.failover_view import FailoverView
 from orca.model.ids import NodeId, ServiceId, SpecRevision, display_name
 from orca.model.listener import Listener, noted_listeners
+from orca.model.remedy import CauseFix
 from orca.model.spec import ServiceSpec
 
 FAILURES_MAX: Final = 20
 _PENDING: Final = frozenset({EventKind.ALLOCATION_START_FAILED, EventKind.ALLOCATION_UNHEALTHY})
 """Failures that are over once the replica becomes ready."""
 _EXITS: Final = frozenset({EventKind.ALLOCATION_EXITED, EventKind.ALLOCATION_RESTARTING, EventKind.ALLOCATION_FAILED})
-TRAFFIC_RULES: Final = frozenset(
-    {
-        AlertRule.ERROR_SURGE,
-        AlertRule.SLOW_ANSWERS,
-        AlertRule.QUEUE_FULL,
-        AlertRule.MEMORY_PRESSURE,
-        AlertRule.REQUESTS_REJECTED,
-        AlertRule.WORK_STALLED,
-    }
-)
+REQUEST_RULES: Final = frozenset({AlertRule.ERROR_SURGE, AlertRule.SLOW_ANSWERS, AlertRule.REQUESTS_REJECTED})
+TRAFFIC_RULES: Final = REQUEST_RULES | {AlertRule.QUEUE_FULL, AlertRule.MEMORY_PRESSURE, AlertRule.WORK_STALLED}
 """Rules about replicas that are running, for which earlier exits explain nothing."""
 SLOW_RULES: Final = frozenset({AlertRule.SLOW_ANSWERS, AlertRule.QUEUE_FULL})
 STARVED_RULES: Final = SLOW_RULES | {AlertRule.ERROR_SURGE, AlertRule.UNHEALTHY, AlertRule.ROLLOUT_FAILED}
@@ -54,8 +47,8 @@ class Observation(msgspec.Struct, frozen=True, kw_only=True):
 
     `failures` are oldest first and `lines` best first. `dependencies` are the services that it may use. A
     dependency without an alert has the `since_ms` and `onset_ms` of its user. `nodes` have its replicas or data, and
-    `reporters` raised its alert. `logged_ms` is the last time that it logged its best line. `rollback_scope` is what
-    to roll back in its place, or empty if no rollback helps. `log_problem` says why its logs could not be read.
+    `reporters` raised its alert. `logged_ms` is the last time that it logged its best line. `rollback` undoes its
+    current revision, if that is safe. `log_problem` says why its logs could not be read.
     `busy_hosts` names those of its nodes whose CPU is saturated. `failover` is its project's present view, if
     held responses could be the cause of its alert. `until_ms` is set for a failed run and its dependencies: later
     output has nothing to do with that run.
@@ -77,7 +70,7 @@ class Observation(msgspec.Struct, frozen=True, kw_only=True):
     until_ms: int | None = None
     logged_ms: int = 0
     now_ms: int = 0
-    rollback_scope: str | None = None
+    rollback: CauseFix | None = None
     log_problem: str = ""
     busy_hosts: tuple[str, ...] = ()
     failover: FailoverView | None = None

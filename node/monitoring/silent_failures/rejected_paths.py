@@ -64,7 +64,8 @@ class RejectedPaths:
             if path.is_suspect(now_ms) and self._broke_with_change(path):
                 count = rejected - path.rejected_before
                 share = count / max(count, traffic.responses - path.responses_before)
-                self.found.append(Rejection(key.partition(" ")[2], traffic.rejection_statuses[key], share))
+                at_s = (path.rejections.beats_ms[-1] - now_ms) // 1000
+                self.found.append(Rejection(key.partition(" ")[2], traffic.rejection_statuses[key], share, at_s))
 
     def _broke_with_change(self, path: _Path) -> bool:
         # Only time with rejections counts, or a user who gives up on a password would raise the alert a little later.

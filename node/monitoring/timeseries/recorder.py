@@ -12,19 +12,15 @@ from node.core.traffic_report import RecentRequests, TrafficReport
 from node.monitoring.alert_rules.services import ERROR_STREAK, STALL_STREAK
 from node.monitoring.timeseries.aggregation import Minute, Recorder
 from node.monitoring.timeseries.custom_alert_rules import CustomRules
+from node.monitoring.timeseries.handovers import Handover
 from node.monitoring.timeseries.replica_usage import ReplicaUsage
-from node.monitoring.timeseries.request_rates import (
-    STEP_S,
-    FailureStreaks,
-    RequestRates,
-    TrafficFigures,
-    TrafficMetrics,
-)
+from node.monitoring.timeseries.request_rates import FailureStreaks, RequestRates, TrafficFigures, TrafficMetrics
 from node.monitoring.timeseries.series_names import NODE, read_subject, service_subject
 from node.monitoring.timeseries.silent_failure_metrics import SilentFailures
 from node.monitoring.timeseries.store import SeriesStore
 from node.monitoring.timeseries.thresholds import Exceeded, ThresholdMonitor, threshold_message
 from node.monitoring.timeseries.traffic_context import TrafficContext
+from node.monitoring.timeseries.traffic_windows import STEP_S
 from node.proxy.request_metrics import ServiceTraffic
 from node.store.event_log import EventLog
 from orca.clock_rng_ids import Clock
@@ -127,8 +123,8 @@ class MetricsCollector:
         self._rates = RequestRates()
         self._traffic = TrafficMetrics()
         self._streaks = {
-            ERROR_STREAK: FailureStreaks(lambda one: one.answers[5], traffic.is_running),
-            STALL_STREAK: FailureStreaks(lambda one: one.stalled, traffic.is_running),
+            ERROR_STREAK: FailureStreaks(lambda one: one.answers[5], traffic.is_running, self._has_changed),
+            STALL_STREAK: FailureStreaks(lambda one: one.stalled, traffic.is_running, self._has_changed),
         }
         self._faults = faults
         self._silent_failures = silent_failures
@@ -183,9 +179,23 @@ class MetricsCollector:
     def _measure_traffic(self, traffic: Mapping[ServiceId, ServiceTraffic]) -> None:
         now_s = round(self._clock.now())
         alerted = [service for one in self._watch.awaiting_requests if (service := read_subject(one).service)]
-        self._figures = self._traffic.step(traffic, now_s, alerted, self._context.is_running)
+        self._figures = self._traffic.step(traffic, now_s, alerted, self._context.is_running, self._handovers)
         if (report := self._traffic.report(now_s)) is not None:
             self._context.publish(report)
+
+    def _handovers(self, figure: str, service: ServiceId) -> Sequence[Handover]:
+        """Return the handovers on the monotonic clock. An open alert gets none, or any deploy could resolve it."""
+        if self._watch.is_open(figure, service_subject(service)):
+            return ()
+        wall_ms = self._clock.wall()
+        ahead_ms = round(1000 * self._clock.now()) - wall_ms
+        return [handover.shifted(ahead_ms) for handover in self._context.handovers(service, wall_ms)]
+
+    def _has_changed(self, service: ServiceId, within_s: int) -> bool:
+        wall_ms = self._clock.wall()
+        return any(
+            handover.began_ms >= wall_ms - 1000 * within_s for handover in self._context.handovers(service, wall_ms)
+        )
 
     def _values(
         self, traffic: Mapping[ServiceId, ServiceTraffic]

@@ -3,9 +3,12 @@
 A node that is busy on a route measures it alone, which also reveals a fault between that node and the replicas.
 Otherwise it adds the requests that other nodes report. It asks for those only after a bad request of its own, or while
 it has an alert open, so a healthy cluster exchanges nothing.
+
+Errors count against the revision that produced them: a built-in alert does not begin with those from before a deploy,
+rollback or restart in the project. One that is open already still needs successful requests to resolve.
 """
 
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import chain
 from typing import Final, TypeAlias
@@ -13,6 +16,7 @@ from typing import Final, TypeAlias
 from msgspec.structs import replace
 
 from node.core.traffic_report import RecentRequests, ServiceReport, TrafficReport, TrafficStep
+from node.monitoring.timeseries.handovers import Handover, present_steps
 from node.monitoring.timeseries.traffic_windows import (
     BAD_MIN,
     MEASURES,
@@ -29,8 +33,6 @@ from node.monitoring.timeseries.traffic_windows import (
 from node.proxy.request_metrics import NO_TRAFFIC, ServiceTraffic
 from orca.model.ids import NodeId, ServiceId
 
-STEP_S: Final = 5
-"""Error rates and percentiles advance by this step."""
 RECENT_S: Final = 120
 """How long a service is measured after a request: long enough to bridge the gaps at one request a minute."""
 REPORT_AGAIN_S: Final = 30
@@ -148,8 +150,12 @@ class TrafficMetrics:
         now_s: int,
         alerted: Collection[ServiceId],
         is_running: Callable[[ServiceId], bool],
+        handovers: Callable[[str, ServiceId], Sequence[Handover]] = lambda _figure, _service: (),
     ) -> TrafficFigures:
-        """Take the proxy's counters, every `STEP_S`. This node has an alert open or pending for `alerted`."""
+        """Take the proxy's counters, every `STEP_S`. This node has an alert open or pending for `alerted`.
+
+        `handovers` returns those after which a metric of a service is judged afresh, on the clock of `now_s`.
+        """
         self._own = {service: self._own.get(service) or _History() for service in now}
         for service, history in self._own.items():
             history.add(now[service], now_s, is_kept=is_running(service))
@@ -167,6 +173,8 @@ class TrafficMetrics:
             for measure in MEASURES:
                 name = measure.rule.figure
                 shown, custom, verdict = _worst(measure, whole, routes, now_s, is_alerted=is_alerted)
+                if verdict is not None and verdict >= measure.rule.warn:
+                    verdict = _verdict_since(handovers(name, service), measure, [whole, *routes], now_s)
                 if shown is not None and service in recent:
                     figures.shown[name][service] = shown
                 if custom is not None:
@@ -238,13 +246,31 @@ def _worst(
     )
 
 
+def _verdict_since(
+    handovers: Sequence[Handover], measure: Measure, windows: Sequence[Steps], now_s: int
+) -> float | None:
+    """Return the verdict on the present revisions. `windows` starts with that of the whole service."""
+    whole, *routes = (present_steps(window, measure.bad, handovers) for window in windows)
+    if not whole:
+        return None
+    _, _, verdict = _worst(measure, whole, filter(None, routes), now_s, is_alerted=False)
+    return verdict
+
+
 class FailureStreaks:
     """Counts each service's consecutive `failures`. A streak ends with a response below 500.
 
-    After an idle minute or a stop it is unknown, and the next failure starts a new one.
+    After an idle minute, a stop or a change it is unknown, and the next failure starts a new one. `has_changed` returns
+    whether the project of a service was changed within some seconds.
     """
 
-    def __init__(self, failures: Callable[[ServiceTraffic], int], is_running: Callable[[ServiceId], bool]) -> None:
+    def __init__(
+        self,
+        failures: Callable[[ServiceTraffic], int],
+        is_running: Callable[[ServiceId], bool],
+        has_changed: Callable[[ServiceId, int], bool] = lambda _service, _within_s: False,
+    ) -> None:
+        self._has_changed = has_changed
         self._is_running = is_running
         self._failures = failures
         self._last: dict[ServiceId, tuple[int, int, int | None, int]] = {}
@@ -260,7 +286,10 @@ class FailureStreaks:
                 streak = 0
             elif errors > had_errors:
                 streak = (streak or 0) + errors - had_errors
-            elif streak and (idle_s >= WINDOW_S or not self._is_running(service)):
+            elif streak and self._is_outdated(service, idle_s):
                 streak = None
             self._last[service] = (others, errors, streak, idle_s)
         return {service: streak for service, (_, _, streak, _) in self._last.items() if streak is not None}
+
+    def _is_outdated(self, service: ServiceId, idle_s: int) -> bool:
+        return idle_s >= WINDOW_S or not self._is_running(service) or self._has_changed(service, idle_s)

@@ -2,7 +2,6 @@
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
-from itertools import pairwise
 
 from consensus.state.cluster import ClusterState
 from node.core.node_clock import host_clock
@@ -11,11 +10,11 @@ from node.core.traffic_report import Rejection
 from node.monitoring.alert_rules.services import REJECTED_PATHS, STALLED_FOR
 from node.monitoring.silent_failures.rejected_paths import RejectedPaths
 from node.monitoring.silent_failures.stalled_work import WorkLog
+from node.monitoring.timeseries.handovers import handovers_of
 from node.monitoring.timeseries.series_names import rejection_subject, replica_subject
 from node.proxy.request_metrics import ServiceTraffic
 from orca.clock_rng_ids import Clock
-from orca.model.ids import AllocationId, ServiceId, split_service_id
-from orca.model.job_derivation import is_run
+from orca.model.ids import AllocationId, ServiceId
 
 
 class SilentFailures:
@@ -80,13 +79,4 @@ class SilentFailures:
                 yield replica_subject(replica.service, replica.slot, allocation), stalled_ms / 1000
 
     def _changes_ms(self, service: ServiceId) -> list[int]:
-        """Return when the project's replicas were changed. Scaling and runs do not count: clients can cause those."""
-        project, _ = split_service_id(service)
-        times_ms: list[int] = []
-        for record in self._state().services.values():
-            if record.spec.project != project or is_run(record.spec):
-                continue
-            for before, revision in pairwise(record.revisions):
-                if revision.template != before.template or revision.is_deploy:
-                    times_ms.append(revision.at_ms)
-        return times_ms
+        return [handover.began_ms for handover in handovers_of(self._state(), service)]

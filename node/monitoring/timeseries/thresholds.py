@@ -104,6 +104,11 @@ class ThresholdMonitor:
             if case.level is not None
         )
 
+    def is_open(self, figure: str, subject: str) -> bool:
+        """Return whether `subject` has an active breach of the metric."""
+        case = self._cases[figure].get(subject)
+        return case is not None and case.level is not None
+
     @property
     def awaiting_requests(self) -> set[str]:
         """The subjects with an active or pending breach that outlasts silence."""

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from consensus.state.cluster import ClusterState
 from node.core.traffic_report import TrafficReport
 from node.monitoring.alert_rules import RULES
+from node.monitoring.timeseries.handovers import Handover, handovers_of
 from node.monitoring.timeseries.series_names import read_subject
 from orca.model.alert import AlertRule
 from orca.model.custom_alert_rule import CUSTOM_RULE_PREFIX
@@ -23,6 +24,10 @@ class TrafficContext:
         """Return whether `service` exists and is meant to respond: it is not stopped or in maintenance."""
         record = self.state().services.get(service)
         return record is not None and not record.is_stopped and record.maintenance is None
+
+    def handovers(self, service: ServiceId, now_ms: int) -> list[Handover]:
+        """Return the past handovers in the project. One from a clock that was ahead would suppress alerts."""
+        return [handover for handover in handovers_of(self.state(), service) if handover.ended_ms <= now_ms]
 
     def is_dismissed(self, figure: str, subject: str, raised_ms: int) -> bool:
         """Return whether the alert that `figure` raised at `raised_ms` was resolved by hand, or lost its service."""

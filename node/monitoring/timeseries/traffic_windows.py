@@ -16,6 +16,8 @@ from node.monitoring.alert_rules.services import ERROR_SHARE, LATENCY_P95
 from node.monitoring.alert_rules.spec import ThresholdRule
 from node.proxy.request_metrics import latency_of
 
+STEP_S: Final = 5
+"""Error rates and percentiles advance by this step."""
 WINDOW_S: Final = 60
 WINDOW_S_MAX: Final = 30 * 60
 REQUESTS_MIN: Final = 20
@@ -71,6 +73,11 @@ def _p95_s(steps: Steps) -> float:
 def slow_in(step: TrafficStep) -> int:
     """Return the number of slow requests, including those whose client gave up."""
     return sum(count for slot, count in step.latencies.items() if latency_of(slot) >= LATENCY_P95.warn)
+
+
+def bad_in(step: TrafficStep) -> int:
+    """Return the number of requests that failed or were slow."""
+    return max(step.errors, slow_in(step))
 
 
 @dataclass(frozen=True)

@@ -41,7 +41,7 @@ def with_impact(
 ) -> AlertView:
     """Add the impact to a firing alert. The fault of a host keeps the `stranded` services from running."""
     services = harmed_services(alert)
-    measured = [service for service in services if service in traffic]
+    measured = [service for service in services if service in traffic and traffic[service].is_recent]
     down = [service for service in services if service in stranded or _is_down(observed.get(service))]
 
     impact = AlertImpact(text="")
@@ -154,4 +154,4 @@ def _with_current_figures(alert: AlertView, traffic: Traffic, events: Iterable[N
     outdated = {quotable(event.message) for event in shares}
     without_share = f"{alert.subject}: too many responses were 5xx errors recently"
     quotes = dict.fromkeys(without_share if quote in outdated else quote for quote in alert.quotes)
-    return replace(alert, quotes=tuple(quotes), last_ms=WallMs(max(alert.last_ms, traffic.last_bad_ms)))
+    return replace(alert, quotes=tuple(quotes), last_ms=WallMs(max(alert.last_ms, traffic.times.last_bad_ms)))

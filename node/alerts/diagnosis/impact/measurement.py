@@ -7,9 +7,18 @@ from typing import Final
 
 import msgspec
 
-from node.core.traffic_report import RecentRequests, TrafficStep
-from node.monitoring.timeseries.request_rates import RECENT_S, STEP_S
-from node.monitoring.timeseries.traffic_windows import Steps, ongoing_trouble, requests_in, slow_in, window_of
+from node.core.traffic_report import RecentRequests
+from node.monitoring.timeseries.handovers import RequestTimes, request_times
+from node.monitoring.timeseries.request_rates import RECENT_S
+from node.monitoring.timeseries.traffic_windows import (
+    STEP_S,
+    Steps,
+    bad_in,
+    ongoing_trouble,
+    requests_in,
+    slow_in,
+    window_of,
+)
 
 PAUSE_S: Final = 30
 """Trouble that pauses for less time, as when a worker is killed again and again, still goes on."""
@@ -18,8 +27,8 @@ PAUSE_S: Final = 30
 class Traffic(msgspec.Struct, frozen=True, kw_only=True):
     """How a service's requests fare now. `failing_paths` has the most frequent first.
 
-    `has_all_paths` means that they account for every failure. `last_bad_ms` is the time of the last failed or slow
-    request, or 0. `uncounted_nodes` is the number of live nodes that did not report their requests.
+    `has_all_paths` means that they account for every failure. Without `is_recent`, only the `times` are known.
+    `uncounted_nodes` is the number of live nodes that did not report their requests.
     `statuses` are set if the failures are not errors, but rejections on paths that used to work.
     """
 
@@ -27,20 +36,22 @@ class Traffic(msgspec.Struct, frozen=True, kw_only=True):
     slow_share: float = 0.0
     failing_paths: tuple[str, ...] = ()
     has_all_paths: bool = False
-    last_bad_ms: int = 0
+    times: RequestTimes = RequestTimes()
+    is_recent: bool = True
     uncounted_nodes: int = 0
     statuses: tuple[int, ...] = ()
 
 
-def measure(reports: Sequence[RecentRequests], now_ms: int) -> Traffic | None:
-    """Return the traffic in the nodes' `reports`, or None if no request was recent."""
+def measure(reports: Sequence[RecentRequests], now_ms: int) -> Traffic:
+    """Return the traffic in the nodes' `reports`."""
+    times = request_times(reports, now_ms)
     window = window_of((step for report in reports for step in report.steps), now_s=0)
     if not window or window[-1].at_s < -RECENT_S:
-        return None
+        return Traffic(times=times, is_recent=False)
 
-    steps = _without_onset(ongoing_trouble(window, _bad_in, PAUSE_S))
+    steps = _without_onset(ongoing_trouble(window, bad_in, PAUSE_S))
     if not steps:
-        return _of_rejections(reports)
+        return _of_rejections(reports, times)
 
     paths: Counter[str] = Counter()
     for report in reports:
@@ -55,11 +66,11 @@ def measure(reports: Sequence[RecentRequests], now_ms: int) -> Traffic | None:
         slow_share=sum(map(slow_in, steps)) / requests,
         failing_paths=tuple(sorted(paths, key=lambda path: (-paths[path], path))),
         has_all_paths=paths.total() >= errors,
-        last_bad_ms=now_ms + 1000 * max(step.at_s for step in steps if _bad_in(step)),
+        times=times,
     )
 
 
-def _of_rejections(reports: Sequence[RecentRequests]) -> Traffic:
+def _of_rejections(reports: Sequence[RecentRequests], times: RequestTimes) -> Traffic:
     """Return the rejected requests, with each node's share weighted by its traffic."""
     paths: Counter[str] = Counter()
     statuses = set()
@@ -73,15 +84,12 @@ def _of_rejections(reports: Sequence[RecentRequests]) -> Traffic:
         failed_share=min(1.0, paths.total() / max(1, requests)),
         failing_paths=tuple(path for path, _ in paths.most_common()),
         has_all_paths=bool(paths),
+        times=times,
         statuses=tuple(sorted(statuses)),
     )
-
-
-def _bad_in(step: TrafficStep) -> int:
-    return max(step.errors, slow_in(step))
 
 
 def _without_onset(steps: Steps) -> Steps:
     """Drop each node's first step, whose successes from before the trouble would make it look smaller."""
     later = [step for step in steps if step.at_s >= steps[0].at_s + STEP_S]
-    return later if any(map(_bad_in, later)) else steps
+    return later if any(map(bad_in, later)) else steps

@@ -42,12 +42,12 @@ class TrafficReader:
         self._secrets = secrets
         self._rpc = Rpc(mesh, Purpose.TRAFFIC, self._report, _read_request, _read_response, timeout_s=TIMEOUT_S)
         self.serve = self._rpc.serve
-        self._cache: dict[ServiceId, tuple[float, Traffic | None]] = {}
+        self._cache: dict[ServiceId, tuple[float, Traffic]] = {}
 
     async def read(
         self, services: Sequence[ServiceId], nodes: Collection[NodeId], now_ms: int
     ) -> dict[ServiceId, Traffic]:
-        """Return the traffic of those `services` that had recent requests on `nodes`."""
+        """Return the traffic of `services` on `nodes`."""
         now = trio.current_time()
         self._cache = {service: entry for service, entry in self._cache.items() if now - entry[0] < CACHE_S}
         found = {service: self._cache[service][1] for service in services if service in self._cache}
@@ -56,13 +56,10 @@ class TrafficReader:
         responses = await self._rpc.call_all(nodes, missing) if missing else {}
         for service in missing:
             traffic = measure([response[service] for response in responses.values() if service in response], now_ms)
-            if traffic is not None:
-                paths = self._redacted(service, traffic.failing_paths)
-                traffic = replace(traffic, failing_paths=paths, uncounted_nodes=len(nodes) - len(responses))
-            found[service] = traffic
-            self._cache[service] = (trio.current_time(), traffic)
-
-        return {service: traffic for service, traffic in found.items() if traffic is not None}
+            paths = self._redacted(service, traffic.failing_paths)
+            found[service] = replace(traffic, failing_paths=paths, uncounted_nodes=len(nodes) - len(responses))
+            self._cache[service] = (trio.current_time(), found[service])
+        return found
 
     async def _report(self, _peer: NodeId, services: _Request) -> _Response:
         return {service: self._local(service) for service in services}

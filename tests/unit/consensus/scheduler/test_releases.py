@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from consensus.state.commands import RollbackService
 from consensus.state.commands.services_and_plans import RollbackProject
-from consensus.state.releases import rollback_scope
+from consensus.state.releases import suggested_rollback
 from consensus.state.traffic_claims import REMEDIATION_ACTOR
 from node.services.cron.schedule_policy import decide
 from orca.model.core_api_view import RolloutState
@@ -264,15 +264,13 @@ def test_project_rollback_that_cannot_be_whole_changes_nothing():
     assert "no project" in refused(project, "not_found", RollbackProject, project="other", release=0)
 
 
-@pytest.mark.parametrize(("auto_rollback", "expected"), [(False, "default/"), (True, "")])
+@pytest.mark.parametrize(("auto_rollback", "expected"), [(False, "orca rollback default/"), (True, None)])
 def test_suggested_rollback_neither_mixes_releases_nor_repeats_a_migration(auto_rollback, expected):
     project = failing("web-before app:2")
     project.put(*release(2, auto_rollback=auto_rollback))
     project.settle()
-    scopes = [
-        rollback_scope(project.state, project.record(f"default/{name}")) for name in ("web-before", "web", "cache")
-    ]
-    assert scopes == [expected, expected, "cache"]
+    fixes = [suggested_rollback(project.state, f"default/{name}") for name in ("web-before", "web", "cache")]
+    assert [fix and fix.command for fix in fixes] == [expected, expected, "orca rollback cache"]
 
 
 def test_project_rollback_takes_no_volume_away():

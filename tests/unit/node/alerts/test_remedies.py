@@ -165,9 +165,9 @@ def test_cause_outside_the_replicas_has_no_action_even_after_a_deploy(rule, kind
 )
 def test_only_an_operator_brings_back_a_stopped_dependency(fields, expected):
     root = msgspec.structs.replace(service("redis"), **fields)
-    found = remedies_of(
-        surge(root_service=root.id, causes=caused_by(CauseKind.DEPENDENCY_DOWN)), root, spec("redis"), ()
-    )
+    fix = CauseFix(action=RemedyAction.START if root.is_stopped else RemedyAction.SCALE, service=root.id)
+    alert = surge(root_service=root.id, causes=caused_by(CauseKind.DEPENDENCY_DOWN, fix))
+    found = remedies_of(alert, root, spec("redis"), ())
     assert [(remedy.action.value, remedy.service) for remedy in found] == [(action, root.id) for action in expected]
     assert allowed(found, AutoRemediateSection(actions=(RemedyAction.SCALE,))) is None
 

@@ -1,7 +1,7 @@
 """Advice during an outage names a command that works in that situation, and never one that loses more than needed."""
 
 from consensus.state.records import BackupsRecord
-from consensus.state.releases import is_safe_rollback
+from consensus.state.releases import is_safe_rollback, suggested_rollback
 from consensus.state.repository_records import ItemStatus, RepositoryRecord, RepositorySettings, RepositoryStatus
 from consensus.state.volume_queries import describe_losses
 from node.alerts.diagnosis.cluster_reader import ClusterReader
@@ -62,9 +62,9 @@ def test_rollback_that_undoes_replication_or_leaves_data_behind_is_not_suggested
     assert not is_safe_rollback(database(postgres=PostgresSpec()), database())
     cluster = VolumeCluster.running()
     cluster.deploy(database(image="web:2"))
-    assert reader(cluster).rollback_scope("default/web") == "web"
+    assert suggested_rollback(cluster.state, "default/web").command == "orca rollback web"
     cluster.deploy(database("data", "uploads"))
-    assert reader(cluster).rollback_scope("default/web") == ""
+    assert suggested_rollback(cluster.state, "default/web") is None
 
 
 def test_lost_volume_needs_a_backup_file_only_if_the_repository_lacks_it():

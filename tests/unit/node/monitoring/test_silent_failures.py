@@ -43,6 +43,11 @@ def test_uploads_that_a_deploy_breaks_are_reported_until_one_succeeds():
     assert not fixed
 
 
+def test_rejection_says_how_long_ago_it_last_happened():
+    (rejection,) = rejections([[SAVED]] * 3, [[TOO_LARGE]] * 6 + [[]] * 4)[-1]
+    assert rejection.at_s == -20
+
+
 def test_scanner_of_an_app_that_accepts_any_path_hides_nothing():
     scan = [(b"GET", f"/{word}", 200) for word in WORDS]
     assert rejections([[SAVED]] * 9, [[TOO_LARGE, *scan]] * 6)[-1]

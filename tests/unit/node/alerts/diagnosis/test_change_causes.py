@@ -60,9 +60,10 @@ def project_with(*services):
     return replace(project, changed=tuple(project.observed.values()))
 
 
-def with_remedies(*services):
+def with_remedies(*services, traffic=None):
     """Return the alert of the first service, and its remedies."""
-    project, first = project_with(*services), services[0]
+    first = services[0]
+    project = replace(project_with(*services), traffic={first.spec.id: traffic} if traffic else {})
     found = diagnose(first.spec.id, project)
     view = replace(alert(first.rule, first.name, SINCE_MS), causes=tuple(usual_causes(first.rule, first.name)))
     view = with_diagnosis(view, found)

@@ -10,7 +10,6 @@ from orca.config import AutoRemediateSection
 from orca.model.alert import AlertRule
 from orca.model.core_api_view import RolloutState
 from orca.model.ids import display_name
-from orca.model.job_derivation import DEPLOY_JOB
 from orca.model.remedy import RemedyAction
 from orca.model.spec import MountSpec, ScheduleSpec
 from tests.unit.node.alerts.diagnosis.test_change_causes import (
@@ -52,7 +51,7 @@ def offers(*services):
 
 
 IMPORTER = deployed(client("importer"), IMAGE)
-MIGRATION = service("web-before", 80, BUG, rule=LOOP, labels={DEPLOY_JOB: "web"})
+MIGRATION = replace(service("web-before", 80, BUG, rule=LOOP), rollback=web().rollback)
 CASES = {
     "own setting that only precedes the error": ([deployed(web(BUG), THEME)], ["rollback web"]),
     "own image that never started": (
@@ -72,7 +71,7 @@ CASES = {
         [web(WRONG_TYPE), REDIS, with_view(IMPORTER, schedule=ScheduleSpec(cron="* * * * *"))],
         ["rollback importer"],
     ),
-    "deploy job": ([deployed(MIGRATION, IMAGE), deployed(web(rule=None), IMAGE, ago_s=700)], ["rollback web"]),
+    "deploy job": ([deployed(MIGRATION, IMAGE), deployed(web(rule=None), IMAGE)], ["rollback web"]),
     "dead thread": ([web(BUG, rule=STALLED)], ["restart web"]),
     "dead thread after a lock": ([web("OperationalError: database is locked", rule=STALLED)], ["restart web"]),
     "dead thread of a new image": ([deployed(web(BUG, rule=STALLED), IMAGE)], ["rollback web"]),
@@ -119,7 +118,7 @@ def test_certain_fix_is_taken_automatically(seen, action):
 @pytest.mark.parametrize(
     "backend",
     [
-        pytest.param(replace(deployed(BACK, THEME), rollback_scope=""), id="would lose data"),
+        pytest.param(replace(deployed(BACK, THEME), rollback=None), id="would lose data"),
         pytest.param(with_view(deployed(BACK, THEME), restore="running"), id="is being restored"),
         pytest.param(
             replace(deployed(BACK, THEME), secrets=(SecretChange(name="key", at_ms=SINCE_MS - 9000, actor="ann"),)),
@@ -134,7 +133,8 @@ def test_blamed_backend_is_not_rolled_back_if_it(backend):
 
 
 def test_project_that_must_go_back_as_a_whole_gets_its_command():
-    view, remedies = with_remedies(front(BIG_HEADER), replace(deployed(BACK, THEME), rollback_scope="default/"))
+    backend = replace(BACK, rollback=replace(BACK.rollback, is_of_project=True))
+    view, remedies = with_remedies(front(BIG_HEADER), deployed(backend, THEME))
     assert remedies == []
     assert "`orca rollback default/`" in why_no_remedy(view)
 

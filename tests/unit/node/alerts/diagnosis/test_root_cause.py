@@ -15,6 +15,7 @@ from orca.model.core_api_view import AllocationView, FieldChange, MountSpace, Re
 from orca.model.event import EventKind, NodeEvent, Severity
 from orca.model.listener import Listener
 from orca.model.references.mentions import dependencies_of, hosts_in
+from orca.model.remedy import CauseFix, RemedyAction
 from orca.model.spec import ContainerImage, MountSpec, PortSpec, RouteSpec, ServiceSpec
 from simulations.bench.incidents import view_of
 
@@ -37,8 +38,9 @@ def service(name, port, *logs, rule=None, ready=1, listens=None, failure=None, *
     event = NodeEvent(sequence=1, at_ms=0, node="n", kind=kind, message="failed", reason=failure or "", exit_code=code)
     failures = (event,) if failure or rule is LOOP else ()
     view = view_of(spec, ready=0 if failures else ready)
+    lines, rollback = informative_lines(logs), CauseFix(action=RemedyAction.ROLLBACK, service=spec.id)
     return Observation(
-        view=view, spec=spec, rule=rule, failures=failures, lines=informative_lines(logs), stats=(stats,)
+        view=view, spec=spec, rule=rule, failures=failures, lines=lines, stats=(stats,), rollback=rollback
     )
 
 

@@ -20,8 +20,10 @@ from node.monitoring.timeseries.thresholds import OpenCase
 from node.monitoring.timeseries.traffic_context import TrafficContext
 from node.proxy.request_metrics import RequestMetrics
 from orca.model.alert import AlertState
+from orca.model.core_api_view import RolloutState
 from orca.model.custom_alert_rule import OwnRule
 from orca.model.event import EventKind, NodeEvent, Severity
+from tests.support.node.api.fake_node import spec
 
 WEB = "default/web"
 ERRORS, SLOW = f"error-surge:{WEB}", f"slow-answers:{WEB}"
@@ -72,9 +74,12 @@ class Site:
     def __init__(self, count=3):
         self.at_s = 0
         self.events, self.published, self.cut_off, self.rules = [], [], set(), {}
-        self.state = SimpleNamespace(
-            services={WEB: SimpleNamespace(is_stopped=False, maintenance=None)}, alert_marks={}
+        first = SimpleNamespace(revision=1, template="1")
+        self.record = SimpleNamespace(
+            is_stopped=False, maintenance=None, spec=spec("web"), revisions=[first], rollout=None
         )
+        table = SimpleNamespace(of_projects=lambda _: [self.record])
+        self.state = SimpleNamespace(services={WEB: self.record}, service_table=table, alert_marks={})
         self.nodes = [Node(self, f"n{number}") for number in range(count)]
         self._turns, self._due = itertools.count(), 0
 
@@ -99,6 +104,16 @@ class Site:
                     counted.add(WEB, route, status, waited_s)
             for node in self.nodes:
                 node.collector.tick()
+
+    def begin_rollout(self, ahead_s=0):
+        """Add a revision with other replicas, as a deploy, a rollback or a restart does."""
+        number = len(self.record.revisions) + 1
+        at_ms = self.wall() + 1000 * ahead_s
+        self.record.revisions.append(SimpleNamespace(revision=number, template=str(number), at_ms=at_ms))
+        self.record.rollout = SimpleNamespace(revision=number, state=RolloutState.PROGRESSING)
+
+    def complete_rollout(self):
+        self.record.rollout.state, self.record.rollout.ended_at_ms = RolloutState.COMPLETED, self.wall()
 
     def resolve(self, alert):
         self.state.alert_marks[alert] = SimpleNamespace(resolved=SimpleNamespace(at_ms=self.wall()))
@@ -176,6 +191,68 @@ def test_outage_ends_soon_after_requests_succeed_and_a_later_stray_does_not_reop
     site.run(1, 60, (FAILED,))
     site.run(60, per_minute)
     assert site.firing() == {}
+
+
+def rolled_back_before_the_alert(bad, count=3):
+    """Return a site whose bad requests began 15 s before a rollback, and went on until that had completed."""
+    site = Site(count)
+    site.run(15, 12, (bad,))
+    site.begin_rollout()
+    site.run(5, 12, (bad,))
+    site.complete_rollout()
+    assert site.events == []
+    return site
+
+
+@pytest.mark.parametrize("count", [1, 3])
+@pytest.mark.parametrize("per_minute", [0, 2, 6, 45])
+@pytest.mark.parametrize("bad", [FAILED, LATE, ABANDONED])
+def test_bad_requests_from_before_a_rollback_raise_no_alert_after_it(bad, per_minute, count):
+    site = rolled_back_before_the_alert(bad, count)
+    site.run(200, per_minute)
+    assert site.events == []
+
+
+@pytest.mark.parametrize("per_minute", [6, 600])
+@pytest.mark.parametrize(("bad", "alert"), [(FAILED, ERRORS), (LATE, SLOW), (ABANDONED, SLOW)])
+def test_restored_revision_that_fails_too_raises_an_alert(bad, alert, per_minute):
+    site = rolled_back_before_the_alert(bad)
+    site.run(150, per_minute, (bad, OK))
+    assert list(site.firing()) == [alert]
+
+
+def test_streak_does_not_continue_across_a_rollback():
+    site = rolled_back_before_the_alert(FAILED, count=1)
+    site.run(1, 60, (FAILED,))
+    site.run(60)
+    assert site.events == []
+
+
+def test_faulty_deploy_is_noticed_as_soon_as_any_other_failure():
+    deployed, unchanged = Site(), Site()
+    deployed.begin_rollout()
+    for site in (deployed, unchanged):
+        site.run(20, 30, (FAILED, OK))
+    deployed.complete_rollout()
+    for site in (deployed, unchanged):
+        site.run(60, 30, (FAILED, OK))
+    assert deployed.events == unchanged.events != []
+
+
+def test_deploy_does_not_resolve_the_alert_of_a_route_that_nobody_has_requested_since():
+    site = Site()
+    site.run(90, 12, (FAILED,), route="*/checkout")
+    site.begin_rollout()
+    site.complete_rollout()
+    site.run(200, 600)
+    assert ERRORS in site.firing()
+
+
+def test_revision_from_a_clock_that_was_ahead_suppresses_nothing():
+    site = Site()
+    site.begin_rollout(ahead_s=3600)
+    site.run(60, 45, (FAILED, OK))
+    assert ERRORS in site.firing()
 
 
 def silent_after_an_outage(bad=FAILED, per_minute=45):

@@ -12,7 +12,8 @@ from node.alerts.diagnosis.impact.measurement import Traffic, measure
 from node.alerts.notifications.templates import describe
 from node.alerts.notifications.update_policy import ChannelKnowledge
 from node.core.open_alerts import with_alerts
-from node.monitoring.timeseries.request_rates import STEP_S, TrafficMetrics
+from node.monitoring.timeseries.request_rates import TrafficMetrics
+from node.monitoring.timeseries.traffic_windows import STEP_S
 from node.proxy.path_pattern import path_pattern, representative_path
 from node.proxy.request_metrics import FAILING_PATHS_MAX, RequestMetrics
 from orca.commands.ps import degraded_of
@@ -77,7 +78,9 @@ def test_share_counts_the_requests_of_all_nodes_whatever_their_clocks():
 
 
 def test_requests_from_minutes_ago_say_nothing_about_now():
-    assert measure([served([[BAD] * 9] + [[]] * 30)], NOW_MS) is None
+    silent = served([[BAD] * 9] + [[]] * 30)
+    assert assessed(silent).impact is None
+    assert measure([silent], NOW_MS).times.last_bad_ms == NOW_MS - 150_000
 
 
 def test_alert_has_one_share_and_the_time_of_the_last_error():
