@@ -180,6 +180,7 @@ class Diagnoser:
                 events.setdefault(event.service, []).append(event)
         observed = await self._collector.observe(services, alerts, events, situation.now_ms, situation.projects)
         faults = host_faults(situation.alerts, situation.events, self._collector.cluster.hosts(situation.now_ms))
+        traffic = await self._read_traffic(tuple(alerts.values()), situation.now_ms)
         removed = frozenset(one for one, of in events.items() if _was_removed(of))
         projects: dict[ProjectName, Project] = {}
         diagnoses = {}
@@ -191,7 +192,13 @@ class Diagnoser:
                 since_ms = min(seen.since_ms for seen in observed.values() if seen.view.project == name)
                 changed = tuple(self._collector.changed_services(specs, since_ms))
                 projects[name] = Project(
-                    observed=observed, names=names, specs=specs, removed=removed, faults=faults, changed=changed
+                    observed=observed,
+                    names=names,
+                    specs=specs,
+                    removed=removed,
+                    faults=faults,
+                    changed=changed,
+                    traffic=traffic,
                 )
             diagnoses[service] = diagnose(service, projects[name])
             await trio.lowlevel.checkpoint()
