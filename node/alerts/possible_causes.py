@@ -117,8 +117,8 @@ def possible_causes(finding: Finding) -> tuple[PossibleCause, ...]:
     return tuple(unlike.values())[:CAUSES_MAX]
 
 
-def _cause(cause: str, because: str, command: str) -> PossibleCause:
-    return PossibleCause(cause=cause, because=because, command=command)
+def _cause(cause: str, because: str, command: str, kind: CauseKind = CauseKind.OTHER) -> PossibleCause:
+    return PossibleCause(cause=cause, because=because, command=command, kind=kind)
 
 
 def _marker_causes(finding: Finding) -> list[PossibleCause]:
@@ -133,14 +133,13 @@ def _marker_causes(finding: Finding) -> list[PossibleCause]:
             text = "it hangs, or waits for a lock or a dependency"
             return [_cause(text, "its requests get no response", f"orca logs {finding.name} --tail 50")]
         case AlertRule.DISK_PRESSURE if "inode_free_share" in finding.figures:
-            cause = _cause("many small files have used up its inodes", "few inodes are free", "orca doctor")
-            return [msgspec.structs.replace(cause, kind=_K.DISK_FULL)]
+            text = "many small files have used up its inodes"
+            return [_cause(text, "few inodes are free", "orca doctor", _K.DISK_FULL)]
         case AlertRule.DISK_PRESSURE if (
             largest := finding.largest_volume
         ) and largest.size_bytes >= LARGE_VOLUME_BYTES:
             text = f"volume {largest.name} takes {format_bytes(largest.size_bytes)}, the most of any on that node"
-            cause = _cause(text, "little space is free", "orca volume ls")
-            return [msgspec.structs.replace(cause, kind=_K.DISK_FULL)]
+            return [_cause(text, "little space is free", "orca volume ls", _K.DISK_FULL)]
         case _:
             return []
 

@@ -141,7 +141,7 @@ def _rollback(alert: AlertView, service: ServiceView, completed: Collection[Spec
     change = alert.changes[0]
     because = f"the alert started after {change.text}"
     if not change.is_blamed:
-        because = f"the alert started soon after revision {change.revision}, but only the time points to it"
+        because = f"the alert started after revision {change.revision}, but only the time points to it"
     if change.shared and change.service not in {alert.service, *alert.affected}:
         because += f"; a rollback does not undo what it wrote to {change.shared}"
     if service.is_job or service.schedule is not None:

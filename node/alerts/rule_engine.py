@@ -31,7 +31,6 @@ EVENTS_KEPT_MAX: Final = 100
 SAME_MS: Final = 10_000
 """Reports of a member's failure within this time count as one, since several nodes observe it."""
 
-
 Unit: TypeAlias = tuple[AllocationId | None, NodeId | None, str]
 """The unit that is counted separately: a replica, a metric on a node, a run, a domain or a webhook."""
 _NAMING: Final = frozenset(

@@ -191,6 +191,7 @@ def revision_views(record: ServiceRecord) -> tuple[RevisionView, ...]:
                 image_digest=pin_of(one.spec).digest,
                 replicas=one.spec.replicas,
                 is_current=one is record.current,
+                is_rollback=one.is_rollback,
                 was_rolled_out=one.release is not None and one.release.completed_at_ms is not None,
                 fields=(*field_changes(before.spec, one.spec), *secret_changes(before.secrets, one.secrets)),
             )

@@ -350,6 +350,7 @@ class RevisionView(_View, frozen=True):
     image_digest: str = ""
     author: str = ""
     was_rolled_out: bool = False
+    is_rollback: bool = False
 
 
 class HistoryReply(_View, frozen=True):

@@ -70,7 +70,7 @@ def with_changes(found: Diagnosis, seen: Observation, project: Project) -> Diagn
     involved = {seen.view.id, root.view.id, found.suspect and found.suspect.service}
     for changed in project.changed:
         if changed.view.id in involved and _has_ended_failure(changed, seen, project):
-            text = f"of a fault that has not recurred with revision {changed.view.revision} of {changed.name}"
+            text = f"it had a fault that has not recurred with revision {changed.view.revision} of {changed.name}"
             cause = PossibleCause(cause=text, because="no request has failed", command=f"orca history {changed.name}")
             return Diagnosis(root=seen.view.id, causes=(cause,), is_recovering=True)
     return found
@@ -105,7 +105,7 @@ class _ChangeCheck:
         self._is_waiting = found.kind is _K.OTHER and bool(self._error) and seen.rule in SLOW_RULES
         """A slow service whose log shows what it waits for would wait with any code."""
         self._restored: set[tuple[ServiceId, SpecRevision, str]] = set()
-        """The changes that only undo a recent one."""
+        """The changes with which a rollback undid a recent one."""
 
     def diagnosis(self) -> Diagnosis:
         changes = [change for changed in self._services.values() for change in self._changes_of(changed)]
@@ -169,7 +169,7 @@ class _ChangeCheck:
         since_ms = self._seen.since_ms
         # A rollout may take longer than `RECENT_MS` to fail.
         is_rolling = changed is self._root and changed.view.rollout.state is not RolloutState.COMPLETED
-        newest: dict[str, tuple[SpecRevision, str]] = {}
+        newest: dict[str, tuple[RevisionView, str]] = {}
         for revision in changed.revisions:
             is_recent = since_ms - RECENT_MS <= revision.created_at_ms or (is_rolling and revision.is_current)
             if revision.revision > changed.revision or not is_recent:
@@ -177,10 +177,10 @@ class _ChangeCheck:
             if revision.revision == 1 and 0 < self._seen.ready_ms < revision.created_at_ms <= since_ms:
                 yield revision, _CREATED
             for field in fields_of(revision):
-                last_revision, value = newest.setdefault(field.key, (revision.revision, field.after))
-                if value == field.before:
-                    self._restored.add((changed.view.id, last_revision, field.key))
-                elif revision.created_at_ms <= since_ms:
+                last, value = newest.setdefault(field.key, (revision, field.after))
+                if value == field.before and last.is_rollback:
+                    self._restored.add((changed.view.id, last.revision, field.key))
+                if value != field.before and revision.created_at_ms <= since_ms:
                     yield revision, field
 
     def _is_own(self, changed: Observation) -> bool:

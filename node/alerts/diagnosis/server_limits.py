@@ -19,7 +19,7 @@ class ServerLimit(msgspec.Struct, frozen=True):
 
 
 _K = CauseKind
-_POOL: Final = "Close idle connections, shrink the clients' pools or raise the limit; more replicas make it worse"
+_POOL: Final = "More replicas make it worse, so close idle connections, shrink the clients' pools or raise the limit"
 _WRITABLE: Final = "Connect to the primary; make this server writable only if it is not a standby"
 _LIMITS: Final = (
     ServerLimit(r"when used memory >", "redis", _K.OUT_OF_MEMORY, "is full at its maxmemory setting",

@@ -27,7 +27,7 @@ _ADVICE: Final = {
     _K.HEALTH_CHECK: "Correct the health check",
     _K.IMAGE_NOT_FOUND: "Check the image name and tag",
     _K.INVALID_CONFIG: "Correct the configuration",
-    _K.LOCKED: "Find the process that holds the lock; remove a lock file only if none does",
+    _K.LOCKED: "Find the process that holds the lock before you remove any lock file",
     _K.LOOPBACK_LISTENER: "Make it listen on 0.0.0.0",
     _K.MISSING_FILE: "Add the file or correct its path",
     _K.MISSING_LIBRARY: "Install the module and rebuild the image",

@@ -48,7 +48,9 @@ def with_impact(
     if measured:
         worst = max(measured, key=lambda service: _harm_of_requests(traffic[service]))
         requests = "requests" if worst == alert.service else f"requests to {display_name(worst)}"
-        impact = _of_requests(requests, traffic[worst])
+        times = traffic[worst].times
+        is_over = alert.is_recovering and times.last_ms > times.last_bad_ms  # its share is that of the past
+        impact = _of_requests(requests, Traffic() if is_over else traffic[worst])
         alert = _with_current_figures(alert, traffic[worst], events)
 
     sentences = [impact.text]

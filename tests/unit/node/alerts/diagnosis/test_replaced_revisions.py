@@ -20,6 +20,7 @@ NOW_MS = SINCE_MS + 100_000
 def replaced(seen, change, began_s, state=RolloutState.COMPLETED):
     """Deploy a faulty image, and then `change`, whose rollout takes 5 s. Times count from the alert."""
     seen = deployed(deployed(seen, IMAGE, ago_s=60), change, ago_s=-began_s)
+    seen = replace(seen, revisions=(replace(seen.revisions[0], is_rollback=change is ROLLBACK), *seen.revisions[1:]))
     began_ms = SINCE_MS + 1000 * began_s
     rollout = replace(seen.view.rollout, state=state, started_at_ms=began_ms, ended_at_ms=began_ms + 5000)
     return replace(with_view(seen, rollout=rollout), now_ms=NOW_MS, onset_ms=SINCE_MS - 45_000)
@@ -75,6 +76,12 @@ def test_restored_revision_that_fails_is_not_rolled_back_to_the_faulty_one(rule)
     assert "TypeError" in view.headline
     assert "orca rollback" not in view.headline
     assert (view.is_recovering, remedies) == (False, [])
+
+
+def test_faulty_image_that_is_deployed_again_after_a_rollback_is_blamed():
+    seen = deployed(replaced(web(BUG), ROLLBACK, -30), IMAGE, ago_s=10)
+    view, remedies = with_remedies(seen, traffic=requests(90, 90))
+    assert (view.blamed_change.revision, [remedy.revision for remedy in remedies]) == (4, [3])
 
 
 def test_rollback_to_code_that_does_not_fit_the_schema_is_blamed():

@@ -34,4 +34,5 @@ def test_rollback_is_a_handover_and_scaling_is_not():
     done(project, ScaleService, service=WEB, replicas=3)
     project.settle()
     assert len(handovers_of(project.state, WEB)) == 2
-    assert [view.was_rolled_out for view in revision_views(project.record(CACHE))] == [True, False, True]
+    views = revision_views(project.record(CACHE))
+    assert [(view.was_rolled_out, view.is_rollback) for view in views] == [(True, True), (False, False), (True, False)]

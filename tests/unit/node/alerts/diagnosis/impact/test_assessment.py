@@ -72,6 +72,11 @@ def test_impact_describes_only_the_present_trouble(steps, text):
     assert assessed(served(steps)).impact.text == text
 
 
+def test_errors_of_a_cause_that_has_ended_are_no_impact_once_requests_succeed():
+    assert assessed(served([[BAD] * 4] * 6 + [[GOOD]]), is_recovering=True).impact.text == "No requests fail now."
+    assert assessed(served([[BAD] * 4] * 6), is_recovering=True).impact.failed_share == 1
+
+
 def test_share_counts_the_requests_of_all_nodes_whatever_their_clocks():
     impact = assessed(served([[BAD] * 10] * 12), served([[GOOD] * 30] * 12, clock_s=777)).impact
     assert impact.failed_share == 0.25
