@@ -23,6 +23,7 @@ from orca.model.alert import AlertRule, AlertState, AlertView, EarlierRun
 from orca.model.custom_alert_rule import CUSTOM_RULE_PREFIX
 from orca.model.event import EventKind, NodeEvent, Severity
 from orca.model.ids import AllocationId, NodeId, ServiceId, display_name
+from orca.model.run_names import deploy_jobs_of
 from orca.model.units import WallMs, is_in_future
 
 QUOTES_MAX: Final = 5
@@ -354,6 +355,10 @@ def cases_of(event: NodeEvent) -> Iterator[tuple[RuleSpec, str]]:
             yield spec, schedule
         if (schedule is None or event.kind is EventKind.SERVICE_REMOVED) and (subject := _subject_of(spec, event)):
             yield spec, subject
+        # The failure of a deploy job ends with its revision. After an automatic rollback, only its alert tells of it.
+        if event.kind is EventKind.SERVICE_ROLLED_BACK and event.service and event.severity is Severity.INFO:
+            for job in deploy_jobs_of(event.service):
+                yield spec, job
 
 
 def _subject_of(spec: RuleSpec, event: NodeEvent) -> str | None:

@@ -18,6 +18,11 @@ def owner_of(service: ServiceId) -> ServiceId:
     return ServiceId(_RUN_SUFFIX.sub("", service))
 
 
+def deploy_jobs_of(service: ServiceId) -> tuple[ServiceId, ...]:
+    """Return the IDs that the jobs before and after a rollout of `service` have, if it has any."""
+    return ServiceId(f"{service}-before"), ServiceId(f"{service}-after")
+
+
 def runs_to_prune(services: Iterable[ServiceView], project: ProjectName) -> tuple[ServiceId, ...]:
     """Return the finished one-off runs of `project` beyond the latest `ONE_OFF_RUNS_KEPT`."""
     finished = []

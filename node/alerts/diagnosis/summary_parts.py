@@ -78,10 +78,8 @@ def alert_brief(alert: AlertView, diagnosis: Diagnosis | None) -> Brief:
     first = alert.causes[0]
     return Brief(
         opening=f"{symptom}, {'probably' if alert.root_node and len(alert.causes) == 1 else 'possibly'} because",
-        cause=first.cause,
+        cause=first,
         advice=_QUORUM_ADVICE if is_quorum_loss(alert) else _advice(first.kind, alert.root_node),
-        command=first.command,
-        fix=first.fix,
         log="" if diagnosis is None else _quote(diagnosis.line),
         change="" if diagnosis is None else _change_sentence(diagnosis),
     )
@@ -102,10 +100,8 @@ def service_brief(
         symptom += f" as a result of a failure in {display_name(diagnosis.root)}"
     return Brief(
         opening=f"{symptom}, {'probably' if diagnosis.is_clear else 'possibly'} because",
-        cause=first.cause,
+        cause=first,
         advice=_RECOVERING if diagnosis.is_recovering else diagnosis.advice or _advice(first.kind, host),
-        command=first.command,
-        fix=first.fix,
         log=_quote(diagnosis.line or diagnosis.start_error),
         change=_change_sentence(diagnosis),
     )

@@ -4,17 +4,16 @@ from collections.abc import Sequence
 
 import msgspec
 
-from orca.model.remedy import CauseFix, RemedyAction
+from orca.model.alert import PossibleCause
+from orca.model.remedy import RemedyAction
 
 
 class Brief(msgspec.Struct, frozen=True, kw_only=True):
-    """`opening` leads up to the cause. `log` is untrusted. `change` is a whole sentence. `command` makes `fix`."""
+    """`opening` leads up to the cause. `log` is untrusted. `change` is a whole sentence."""
 
     opening: str
-    cause: str
+    cause: PossibleCause
     advice: str
-    command: str
-    fix: CauseFix | None = None
     log: str = ""
     change: str = ""
 
@@ -23,16 +22,16 @@ class Brief(msgspec.Struct, frozen=True, kw_only=True):
         """The summary without a model."""
         quote = f" (“{self.log}”)" if self.log else ""
         change = f" {self.change}" if self.change else ""
-        return f"{self.opening} {self.cause}{quote}.{change} {self.next_step}."
+        return f"{self.opening} {self.cause.cause}{quote}.{change} {self.next_step}."
 
     @property
     def next_step(self) -> str:
         """The advice with its command, as a sentence without its period."""
         advice = self.advice
-        command = f"`{self.command}`"
-        if self.fix is None:
+        command = f"`{self.cause.command}`"
+        if self.cause.fix is None:
             return f"{advice}; see {command}" if advice else f"Start with {command}"
-        if self.fix.action is RemedyAction.ROLLBACK:
+        if self.cause.fix.action is RemedyAction.ROLLBACK:
             return f"{advice}, or undo the deploy with {command}" if advice else f"Undo the deploy with {command}"
         return f"{advice} with {command}" if advice else f"Run {command}"
 

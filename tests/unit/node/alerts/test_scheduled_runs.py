@@ -5,7 +5,7 @@ import pytest
 from node.alerts.diagnosis.timeline import timeline_of
 from node.alerts.event_retention import RetainedEvents
 from node.alerts.rule_engine import evaluate
-from orca.model.event import EventKind, NodeEvent
+from orca.model.event import EventKind, NodeEvent, Severity
 
 K = EventKind
 MANUAL = "shop/export-run-9e4cd7"
@@ -51,6 +51,21 @@ def states(events):
 )
 def test_only_a_later_success_or_an_operator_resolves_it(failure, later, state):
     assert states(events_of(failure, later)) == [("shop/export", state)]
+
+
+@pytest.mark.parametrize("failure", [K.ALLOCATION_FAILED, K.ROLLOUT_FAILED])
+@pytest.mark.parametrize(
+    ("rollback", "state"),
+    [
+        ({"service": "shop/web"}, "resolved"),
+        ({"service": "shop/web", "severity": Severity.WARNING}, "firing"),
+        ({"service": "shop/api"}, "firing"),
+    ],
+)
+def test_failed_deploy_job_resolves_when_an_operator_rolls_its_service_back(failure, rollback, state):
+    failed = {"service": "shop/web-before", "kind": failure, "node": "n-1"}
+    events = events_of(failed, {"kind": K.SERVICE_ROLLED_BACK, "node": "n-1", **rollback})
+    assert states(events) == [("shop/web-before", state)]
 
 
 def test_success_on_another_node_is_retained():
