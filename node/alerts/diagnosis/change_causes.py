@@ -77,13 +77,13 @@ def with_changes(found: Diagnosis, seen: Observation, project: Project) -> Diagn
 
 
 def _has_ended_failure(changed: Observation, seen: Observation, project: Project) -> bool:
-    traffic, rollout = project.traffic.get(seen.view.id), changed.view.rollout
-    if seen.rule not in REQUEST_RULES or traffic is None or traffic.uncounted_nodes:
+    times, rollout = project.request_times.get(seen.view.id), changed.view.rollout
+    if seen.rule not in REQUEST_RULES or times is None:
         return False
     if rollout.state is not RolloutState.COMPLETED or (rollout.ended_at_ms or 0) < seen.onset_ms:
         return False
     handover = Handover(changed_ms(replace(changed, since_ms=seen.now_ms)), rollout.ended_at_ms or 0)
-    return traffic.times.has_recovered_with(handover, seen.since_ms)
+    return times.has_recovered_with(handover, seen.since_ms)
 
 
 class _ChangeCheck:

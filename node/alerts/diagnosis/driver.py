@@ -181,6 +181,7 @@ class Diagnoser:
         observed = await self._collector.observe(services, alerts, events, situation.now_ms, situation.projects)
         faults = host_faults(situation.alerts, situation.events, self._collector.cluster.hosts(situation.now_ms))
         traffic = await self._read_traffic(tuple(alerts.values()), situation.now_ms)
+        request_times = {service: seen.times for service, seen in traffic.items() if not seen.uncounted_nodes}
         removed = frozenset(one for one, of in events.items() if _was_removed(of))
         projects: dict[ProjectName, Project] = {}
         diagnoses = {}
@@ -198,7 +199,7 @@ class Diagnoser:
                     removed=removed,
                     faults=faults,
                     changed=changed,
-                    traffic=traffic,
+                    request_times=request_times,
                 )
             diagnoses[service] = diagnose(service, projects[name])
             await trio.lowlevel.checkpoint()

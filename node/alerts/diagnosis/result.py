@@ -9,8 +9,8 @@ from msgspec.structs import replace
 from node.alerts.diagnosis.cause_ranking import LogCauses
 from node.alerts.diagnosis.evidence import changed_ms, evidence_of, full_mount, recent_secrets
 from node.alerts.diagnosis.host_faults import HostFault
-from node.alerts.diagnosis.impact.measurement import Traffic
 from node.alerts.diagnosis.observations import Observation
+from node.monitoring.timeseries.handovers import RequestTimes
 from orca.model.alert import CauseKind, Evidence, PossibleCause, RankedBy
 from orca.model.ids import ServiceId, ServiceName
 from orca.model.incident_evidence import RecentChange
@@ -32,8 +32,7 @@ _OF_SETTINGS: Final = CONNECTION_ERRORS | {
 class Project(msgspec.Struct, frozen=True, kw_only=True):
     """The observed services, the names and specs of all in the project, removed ones, and the faults of hosts.
 
-    `changed` are the services with a recent revision. Their logs have not been read. `traffic` has the requests of the
-    failing services.
+    `changed` have a recent revision, and their logs have not been read. `request_times` cover all live nodes.
     """
 
     observed: Mapping[ServiceId, Observation]
@@ -42,7 +41,7 @@ class Project(msgspec.Struct, frozen=True, kw_only=True):
     removed: frozenset[ServiceId] = frozenset()
     faults: tuple[HostFault, ...] = ()
     changed: tuple[Observation, ...] = ()
-    traffic: Mapping[ServiceId, Traffic] = {}
+    request_times: Mapping[ServiceId, RequestTimes] = {}
 
 
 class Diagnosis(msgspec.Struct, frozen=True, kw_only=True):

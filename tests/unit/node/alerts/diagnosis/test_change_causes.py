@@ -63,7 +63,7 @@ def project_with(*services):
 def with_remedies(*services, traffic=None):
     """Return the alert of the first service, and its remedies."""
     first = services[0]
-    project = replace(project_with(*services), traffic={first.spec.id: traffic} if traffic else {})
+    project = replace(project_with(*services), request_times={first.spec.id: traffic} if traffic else {})
     found = diagnose(first.spec.id, project)
     view = replace(alert(first.rule, first.name, SINCE_MS), causes=tuple(usual_causes(first.rule, first.name)))
     view = with_diagnosis(view, found)

@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from node.alerts.diagnosis.impact.measurement import Traffic, measure
+from node.alerts.diagnosis.impact.measurement import measure
 from node.core.traffic_report import RecentRequests, Rejection, TrafficStep
 from node.monitoring.timeseries.handovers import RequestTimes
 from orca.model.alert import AlertRule
@@ -26,8 +26,8 @@ def replaced(seen, change, began_s, state=RolloutState.COMPLETED):
     return replace(with_view(seen, rollout=rollout), now_ms=NOW_MS, onset_ms=SINCE_MS - 45_000)
 
 
-def requests(last_bad_s, last_s, **fields):
-    return Traffic(times=RequestTimes(SINCE_MS + 1000 * last_s, SINCE_MS + 1000 * last_bad_s), **fields)
+def requests(last_bad_s, last_s):
+    return RequestTimes(SINCE_MS + 1000 * last_s, SINCE_MS + 1000 * last_bad_s)
 
 
 @pytest.mark.parametrize("rule", [SURGE, AlertRule.SLOW_ANSWERS, AlertRule.REQUESTS_REJECTED])
@@ -53,7 +53,7 @@ def test_backend_that_was_fixed_is_not_rolled_back():
     assert (view.is_recovering, remedies) == (True, [])
 
 
-@pytest.mark.parametrize("traffic", [requests(90, 90), requests(24, 90, uncounted_nodes=1)])
+@pytest.mark.parametrize("traffic", [requests(90, 90), pytest.param(None, id="a node did not report")])
 def test_fix_that_is_not_known_to_help_is_undone_with_the_fault(traffic):
     view, remedies = with_remedies(replaced(web(BUG), FIX, 20), traffic=traffic)
     assert (view.is_recovering, [remedy.revision for remedy in remedies]) == (False, [1])
