@@ -1,11 +1,10 @@
 """Weigh every recent change in the project against a diagnosis, and blame the one that explains it. No I/O.
 
-Nearness in time makes a change only *possible*. It is *likely* if it is also of a sort that produces this failure, and
-*confirmed* if the error names it or the old revision works beside the new one. A *neighbour*, which shares a dependency
-or a volume with the failing service, can do harm only through what they share.
-
-The summary names one *suspect*: a likely or confirmed change, or else a possible one that nothing speaks against. This
-is the only place that recommends a rollback, which undoes the suspect unless a later revision has ended the failure.
+1. **Support.** Nearness in time makes a change only *possible*. It is *likely* if it is also of a sort that produces
+   this failure, and *confirmed* if the error names it or the old revision works beside the new one. A *neighbour*,
+   which shares a dependency or a volume with the failing service, can do harm only through what they share.
+2. **Suspect.** The summary names one change: a likely or confirmed one, or a possible one that nothing speaks against.
+3. **Rollback.** This is the only place that recommends one. It undoes the suspect, unless a later revision works.
 """
 
 from collections.abc import Iterator
@@ -44,15 +43,14 @@ CHANGES_MAX: Final = 20
 SOON_MS: Final = 180_000
 """Within this time, a deploy has rolled out and the slowest rule has fired."""
 SKEW_MS: Final = 2_000
-_K = CauseKind
-_S = ChangeSupport
-_UNEXPLAINED: Final = frozenset({_K.OTHER, _K.APPLICATION_ERROR, _K.INVALID_CONFIG})
+_UNEXPLAINED: Final = frozenset({CauseKind.OTHER, CauseKind.APPLICATION_ERROR, CauseKind.INVALID_CONFIG})
 """A program that reads unexpected data fails in these ways too."""
-_OF_DATA: Final = frozenset({_K.CORRUPT_DATA, _K.DISK_FULL, _K.LOCKED})
-_OF_SURROUNDINGS: Final = _OF_DATA | CONNECTION_ERRORS | {_K.AUTHENTICATION, _K.CERTIFICATE, _K.PERMISSION_DENIED}
+_OF_DATA: Final = frozenset({CauseKind.CORRUPT_DATA, CauseKind.DISK_FULL, CauseKind.LOCKED})
+_OF_ACCESS: Final = frozenset({CauseKind.AUTHENTICATION, CauseKind.CERTIFICATE, CauseKind.PERMISSION_DENIED})
+_OF_SURROUNDINGS: Final = _OF_DATA | _OF_ACCESS | CONNECTION_ERRORS
 """Causes that an earlier version of the program would usually run into as well."""
-_HELD: Final = frozenset({_K.CONNECTION_LIMIT, _K.LOCKED})
-"""The harm that ends with the client that does it. What a client has written outlasts its rollback."""
+_HELD: Final = frozenset({CauseKind.CONNECTION_LIMIT, CauseKind.LOCKED})
+"""The harm that a client can do merely by running."""
 _CREATED: Final = FieldChange(key="source.image", before="", after="")
 """Stands for the first revision of a service."""
 
@@ -60,7 +58,7 @@ _CREATED: Final = FieldChange(key="source.image", before="", after="")
 def with_changes(found: Diagnosis, seen: Observation, project: Project) -> Diagnosis:
     """Add the recent changes to the diagnosis of `seen`, and a rollback if that would remove the cause."""
     root = project.observed.get(found.root)
-    if root is None or found.is_recovering or found.kind in {_K.DEPENDENCY_DOWN, _K.REPLICATION}:
+    if root is None or found.is_recovering or found.kind in {CauseKind.DEPENDENCY_DOWN, CauseKind.REPLICATION}:
         return found
     if root.rule is AlertRule.VOLUME_LOST:
         return found  # a rollback brings no data back
@@ -76,16 +74,6 @@ def with_changes(found: Diagnosis, seen: Observation, project: Project) -> Diagn
     return found
 
 
-def _has_ended_failure(changed: Observation, seen: Observation, project: Project) -> bool:
-    times, rollout = project.request_times.get(seen.view.id), changed.view.rollout
-    if seen.rule not in REQUEST_RULES or times is None:
-        return False
-    if rollout.state is not RolloutState.COMPLETED or (rollout.ended_at_ms or 0) < seen.onset_ms:
-        return False
-    handover = Handover(changed_ms(replace(changed, since_ms=seen.now_ms)), rollout.ended_at_ms or 0)
-    return times.has_recovered_with(handover, seen.since_ms)
-
-
 class _ChangeCheck:
     """The failure of `seen`, which started in `root`."""
 
@@ -94,65 +82,39 @@ class _ChangeCheck:
         self._seen = seen
         self._root = root
         self._services = {other.view.id: other for other in (*project.changed, seen, root)}
+        self._restored: set[tuple[ServiceId, SpecRevision, str]] = set()
+        """The changes with which a rollback undid a recent one."""
+
         self._kinds = (*(cause.kind for cause in found.causes), seen.rule if found.kind in _UNEXPLAINED else None)
         self._error = message_of(found.line) or found.start_error
         self._outside_error = outside_error(root, project.specs)
+        self._is_of_surroundings = found.kind in _OF_SURROUNDINGS or bool(SERVER_ERROR.search(self._error))
+        self._is_waiting = found.kind is CauseKind.OTHER and bool(self._error) and seen.rule in SLOW_RULES
+        """A slow service whose log shows what it waits for would wait with any code."""
 
         used = (project.observed[service] for service in root.dependencies if service in project.observed)
         self._server = next((other.view.id for other in used if is_server_of(found.line, other.spec)), None)
         """The dependency whose error the root reports."""
-        self._is_of_surroundings = found.kind in _OF_SURROUNDINGS or bool(SERVER_ERROR.search(self._error))
-        self._is_waiting = found.kind is _K.OTHER and bool(self._error) and seen.rule in SLOW_RULES
-        """A slow service whose log shows what it waits for would wait with any code."""
-        self._restored: set[tuple[ServiceId, SpecRevision, str]] = set()
-        """The changes with which a rollback undid a recent one."""
 
     def diagnosis(self) -> Diagnosis:
+        """Return the diagnosis with its changes, the most suspect first."""
         changes = [change for changed in self._services.values() for change in self._changes_of(changed)]
         changes.sort(key=self._rank)
         found = replace(self._found, changes=tuple(changes[:CHANGES_MAX]))
-        if not changes or changes[0].support is _S.UNRELATED:
+        if not changes or changes[0].support is ChangeSupport.UNRELATED:
             return found
 
         best = changes[0]
         if best.service != found.root:
             found = replace(found, evidence=(*found.evidence, Evidence(kind=EvidenceKind.CHANGE, text=best.text)))
-        is_own_code = best.service == found.root and is_program(best)
-        if found.kind is _K.APPLICATION_ERROR and best.revision > 1 and not (is_own_code or found.advice):
-            # Unchanged code that begins to fail after a change need not have a bug.
-            cause = replace(found.causes[0], cause="it cannot handle its settings or its data")
-            advice = "Compare the error with the recent changes"
-            found = replace(found, causes=(cause, *found.causes[1:]), advice=advice, is_clear=False)
-        return self._blaming(found, best) if self._is_suspect(best) else found
-
-    def _rank(self, change: RecentChange) -> tuple[bool, int, int, bool]:
-        return not self._is_suspect(change), list(_S).index(change.support), -change.at_ms, bool(change.shared)
-
-    def _is_suspect(self, change: RecentChange) -> bool:
-        found, root = self._found, self._root
-        if (change.service, change.revision, change.key) in self._restored and found.kind is not _K.SCHEMA_MISMATCH:
-            return False  # a return to what worked is harmless, unless old code does not fit a newer schema
-        if change.support is not _S.POSSIBLE or change.revision == 1:
-            return change.is_blamed
-        if change.shared and change.service not in found.affected:
-            return True  # no reader would look at a neighbour
-        if self._seen.since_ms - change.at_ms > SOON_MS or found.kind in _OF_DATA:
-            return False
-        if change.service in found.affected:
-            # A client that has become impatient makes a healthy server look slow.
-            return found.kind is _K.TIMEOUT and root.rule is None
-        if not self._is_own(self._services[change.service]):
-            return False
-
-        has_never_worked = bool(root.failures) and root.view.rollout.state is not RolloutState.COMPLETED
-        is_elsewhere = self._is_of_surroundings or self._is_waiting
-        # Beside an outside error, only a setting of that call is possible at all.
-        return has_never_worked or bool(found.affected or self._outside_error) or not is_elsewhere
+        found = _without_claim_of_bug(found, best)
+        if not self._is_suspect(best):
+            return found
+        return _blaming(found, self._services[best.service], best)
 
     def _changes_of(self, changed: Observation) -> Iterator[RecentChange]:
         shared = self._shared_with(changed)
         for revision, field in self._recent_fields(changed):
-            support = self._support(changed, revision, field, shared)
             what = "added it to the project" if field is _CREATED else describe_field(field)
             yield RecentChange(
                 service=changed.view.id,
@@ -160,12 +122,12 @@ class _ChangeCheck:
                 at_ms=revision.created_at_ms,
                 key=quotable(field.key),
                 text=f"revision {revision.revision} of {changed.name} {what}",
-                support=support,
+                support=self._support(changed, revision.created_at_ms, field, shared),
                 shared=shared,
             )
 
     def _recent_fields(self, changed: Observation) -> Iterator[tuple[RevisionView, FieldChange]]:
-        """Yield the changes before the alert that are still in effect, newest first."""
+        """Yield the changes before the alert that are still in effect, newest first, and note the `_restored` ones."""
         since_ms = self._seen.since_ms
         # A rollout may take longer than `RECENT_MS` to fail.
         is_rolling = changed is self._root and changed.view.rollout.state is not RolloutState.COMPLETED
@@ -174,6 +136,8 @@ class _ChangeCheck:
             is_recent = since_ms - RECENT_MS <= revision.created_at_ms or (is_rolling and revision.is_current)
             if revision.revision > changed.revision or not is_recent:
                 continue
+
+            # A new service is a change only to one that had been working without it.
             if revision.revision == 1 and 0 < self._seen.ready_ms < revision.created_at_ms <= since_ms:
                 yield revision, _CREATED
             for field in fields_of(revision):
@@ -184,6 +148,7 @@ class _ChangeCheck:
                     yield revision, field
 
     def _is_own(self, changed: Observation) -> bool:
+        """Return whether `changed` is the root, or the scheduled service whose run that is."""
         return changed is self._root or changed.view.id == owner_of(self._root.view.id)
 
     def _shared_with(self, changed: Observation) -> str:
@@ -193,36 +158,40 @@ class _ChangeCheck:
             return ""
         if root.view.id in changed.dependencies:
             return root.name
-        for service in (self._server,) if self._server else root.dependencies:
-            if service in changed.dependencies:
-                return display_name(service)
+
+        servers = (self._server,) if self._server else root.dependencies
+        for server in servers:
+            if server in changed.dependencies:
+                return display_name(server)
 
         mounted = {volume.id for volume in volumes_of(root.spec, 0)}
         return next((f"volume {volume.id}" for volume in written_volumes(changed.spec) if volume.id in mounted), "")
 
-    def _support(self, changed: Observation, revision: RevisionView, field: FieldChange, shared: str) -> ChangeSupport:
-        if is_inert(field) and not governs(field, self._kinds):
-            return _S.UNRELATED
-        if self._failed_before(revision.created_at_ms):
-            return _S.UNRELATED
+    def _support(self, changed: Observation, at_ms: int, field: FieldChange, shared: str) -> ChangeSupport:
+        """Return how strongly the evidence ties the failure to a field that changed at `at_ms`."""
+        is_governing = governs(field, self._kinds)
+        if (is_inert(field) and not is_governing) or self._failed_before(at_ms):
+            return ChangeSupport.UNRELATED
         if self._outside_error:
-            return self._outside_support(field) if self._is_own(changed) else _S.UNRELATED
+            return self._outside_support(field) if self._is_own(changed) else ChangeSupport.UNRELATED
 
         if self._is_own(changed):
             support = self._own_support(field)
         elif shared:
-            support = self._neighbour_support(changed, revision, field)
+            support = self._neighbour_support(changed, at_ms, field)
+        elif self._server or changed.view.id in self._root.dependencies:
+            support = ChangeSupport.POSSIBLE  # the specs do not show every client of a server
         else:
-            # The specs do not show every client of a server.
-            support = _S.POSSIBLE if self._server or changed.view.id in self._root.dependencies else _S.UNRELATED
-
-        if support is _S.POSSIBLE and raises_limit(field):
-            return _S.UNRELATED
+            support = ChangeSupport.UNRELATED
+        if support is ChangeSupport.POSSIBLE and raises_limit(field):
+            return ChangeSupport.UNRELATED
 
         # A revision that worked for minutes is doubtful, unless its rollout is what fails.
-        is_late = self._seen.since_ms - revision.created_at_ms > SOON_MS
+        is_late = self._seen.since_ms - at_ms > SOON_MS
         has_worked = is_late and changed.view.rollout.state is RolloutState.COMPLETED
-        return _S.POSSIBLE if support is _S.LIKELY and has_worked and not governs(field, self._kinds) else support
+        if support is ChangeSupport.LIKELY and has_worked and not is_governing:
+            return ChangeSupport.POSSIBLE
+        return support
 
     def _failed_before(self, at_ms: int) -> bool:
         return 0 < self._seen.first_logged_ms < at_ms - SKEW_MS
@@ -230,75 +199,117 @@ class _ChangeCheck:
     def _outside_support(self, field: FieldChange) -> ChangeSupport:
         """Only the address of an outside server, or how the service talks to it, can explain that server's error."""
         if is_named_in(field, self._outside_error):
-            return _S.LIKELY
-        return _S.POSSIBLE if governs(field, self._kinds) else _S.UNRELATED
+            return ChangeSupport.LIKELY
+        return ChangeSupport.POSSIBLE if governs(field, self._kinds) else ChangeSupport.UNRELATED
 
     def _own_support(self, field: FieldChange) -> ChangeSupport:
+        """Return the support for a change of the root. An old revision that works beside it adds one level."""
         root, kind = self._root, self._found.kind
         # A program may put a setting, such as its version, into every line.
         mentions = sum(is_named_in(field, line.text) for line in root.lines if _is_routine(line))
         if is_named_in(field, self._error) and mentions <= 1:
-            return _S.CONFIRMED
+            return ChangeSupport.CONFIRMED
 
+        fitting = ChangeSupport.CONFIRMED if root.is_shielded else ChangeSupport.LIKELY
         if governs(field, self._kinds) or (is_confinement(field) and kind in _UNEXPLAINED):
-            fits = True
-        elif is_program(field) and self._found.affected and not (root.failures or root.dependencies):
-            fits = kind not in _OF_DATA  # a server is the surroundings of its clients
-        elif self._is_of_surroundings:
-            fits = False
-        else:
-            fits = is_program(field) and not self._is_waiting
-            if root.is_shielded and not fits:
-                return _S.LIKELY
+            return fitting
+        # A running server that uses no other is itself the surroundings of its clients.
+        if is_program(field) and self._found.affected and not (root.failures or root.dependencies):
+            return ChangeSupport.POSSIBLE if kind in _OF_DATA else fitting
+        if self._is_of_surroundings:
+            return ChangeSupport.POSSIBLE
+        if is_program(field) and not self._is_waiting:
+            return fitting
+        return ChangeSupport.LIKELY if root.is_shielded else ChangeSupport.POSSIBLE
 
-        if not fits:
-            return _S.POSSIBLE
-        return _S.CONFIRMED if root.is_shielded else _S.LIKELY
-
-    def _neighbour_support(self, changed: Observation, revision: RevisionView, field: FieldChange) -> ChangeSupport:
+    def _neighbour_support(self, changed: Observation, at_ms: int, field: FieldChange) -> ChangeSupport:
+        """Return the support for a change of a neighbour, which is at most likely."""
         kind = self._found.kind
         if self._root.is_shielded or self._found.start_error:
-            return _S.UNRELATED
+            return ChangeSupport.UNRELATED  # a neighbour would break the old revision too, and cannot prevent a start
         if is_named_in(field, self._error):
-            return _S.LIKELY
+            return ChangeSupport.LIKELY
         if changed.view.id in self._found.affected:
-            return _S.POSSIBLE  # it is a victim, whatever else it may be
+            return ChangeSupport.POSSIBLE  # it is a victim, whatever else it may be
+
+        # The arrival of a neighbour explains nothing that began only after its next revision.
         last_ms = changed_ms(replace(changed, since_ms=self._seen.since_ms))
-        is_superseded = last_ms > revision.created_at_ms and not self._failed_before(last_ms)
+        is_superseded = last_ms > at_ms and not self._failed_before(last_ms)
         if field is _CREATED and (kind not in _HELD or is_superseded):
-            return _S.POSSIBLE
+            return ChangeSupport.POSSIBLE
 
-        is_through_server = self._server is not None or (bool(self._found.affected) and not self._root.failures)
         if kind in _UNEXPLAINED:
-            is_new_code = is_program(field) and revision.created_at_ms > changed_ms(self._root)
-            is_tied = self._server is not None or (is_new_code and bool(self._error))
-            fits = is_tied and self._root.view.id not in changed.dependencies
-        elif is_through_server or kind in _OF_DATA:
-            fits = is_program(field) or governs(field, self._kinds)
-        else:
-            return _S.UNRELATED
-        return _S.LIKELY if fits else _S.POSSIBLE
+            return self._unexplained_support(changed, at_ms, field)
+        is_through_server = self._server is not None or (bool(self._found.affected) and not self._root.failures)
+        if not is_through_server and kind not in _OF_DATA:
+            return ChangeSupport.UNRELATED
+        return ChangeSupport.LIKELY if is_program(field) or governs(field, self._kinds) else ChangeSupport.POSSIBLE
 
-    def _blaming(self, found: Diagnosis, change: RecentChange) -> Diagnosis:
-        changed = self._services[change.service]
-        because = f"revision {change.revision} was deployed shortly before"
-        text = f"{changed.name} changed how it uses {change.shared}" if change.shared else "its new revision is faulty"
-        cause = PossibleCause(cause=text, because=because, command=f"orca history {changed.name}")
-        if change.is_blamed and change.shared and found.kind in _UNEXPLAINED:
-            # The neighbour becomes the root, so that everything it broke is one incident.
-            found = replace(
-                found,
-                root=change.service,
-                affected=tuple(service for service in (*found.affected, found.root) if service != change.service),
-                causes=(cause,),
-                is_clear=False,
-                advice=f"Adapt the other users of {change.shared} to the change",
-            )
+    def _unexplained_support(self, neighbour: Observation, at_ms: int, field: FieldChange) -> ChangeSupport:
+        """An unknown error fits a neighbour if it comes from their server, or only the neighbour has new code."""
+        if self._root.view.id in neighbour.dependencies:
+            return ChangeSupport.POSSIBLE  # a program should cope with anything that its clients send
+        is_new_code = is_program(field) and at_ms > changed_ms(self._root)
+        if self._server is not None or (is_new_code and self._error):
+            return ChangeSupport.LIKELY
+        return ChangeSupport.POSSIBLE
 
-        first, *others = found.causes or (cause,)
-        if (fix := _rollback_of(changed, change)) is not None:
-            first = first.fixed_by(fix)
-        return replace(found, causes=(first, *others), suspect=change)
+    def _rank(self, change: RecentChange) -> tuple[bool, int, int, bool]:
+        """Suspects come first, then better support, then the newest, and the root's before a neighbour's."""
+        strength = list(ChangeSupport).index(change.support)
+        return not self._is_suspect(change), strength, -change.at_ms, bool(change.shared)
+
+    def _is_suspect(self, change: RecentChange) -> bool:
+        """Return whether the summary may name `change`."""
+        found, root = self._found, self._root
+        is_restored = (change.service, change.revision, change.key) in self._restored
+        if is_restored and found.kind is not CauseKind.SCHEMA_MISMATCH:
+            return False  # a return to what worked is harmless, unless old code does not fit a newer schema
+        if change.support is not ChangeSupport.POSSIBLE or change.revision == 1:
+            return change.is_blamed
+
+        if change.shared and change.service not in found.affected:
+            return True  # no reader would look at a neighbour
+        if self._seen.since_ms - change.at_ms > SOON_MS or found.kind in _OF_DATA:
+            return False
+        if change.service in found.affected:
+            # A client that has become impatient makes a healthy server look slow.
+            return found.kind is CauseKind.TIMEOUT and root.rule is None
+        if not self._is_own(self._services[change.service]):
+            return False
+
+        has_never_worked = bool(root.failures) and root.view.rollout.state is not RolloutState.COMPLETED
+        is_elsewhere = self._is_of_surroundings or self._is_waiting
+        # Beside an outside error, only a setting of that call is possible at all.
+        return has_never_worked or bool(found.affected or self._outside_error) or not is_elsewhere
+
+
+def _without_claim_of_bug(found: Diagnosis, change: RecentChange) -> Diagnosis:
+    """Reword an exception in code that `change` did not touch: it need not have a bug."""
+    is_own_code = change.service == found.root and is_program(change)
+    if found.kind is not CauseKind.APPLICATION_ERROR or change.revision == 1 or is_own_code or found.advice:
+        return found
+    cause = replace(found.causes[0], cause="it cannot handle its settings or its data")
+    advice = "Compare the error with the recent changes"
+    return replace(found, causes=(cause, *found.causes[1:]), advice=advice, is_clear=False)
+
+
+def _blaming(found: Diagnosis, changed: Observation, change: RecentChange) -> Diagnosis:
+    """Make `change` the suspect, and its rollback the next step."""
+    because = f"revision {change.revision} was deployed shortly before"
+    text = f"{changed.name} changed how it uses {change.shared}" if change.shared else "its new revision is faulty"
+    cause = PossibleCause(cause=text, because=because, command=f"orca history {changed.name}")
+    if change.is_blamed and change.shared and found.kind in _UNEXPLAINED:
+        # The neighbour becomes the root, so that everything it broke is one incident.
+        affected = tuple(service for service in (*found.affected, found.root) if service != change.service)
+        advice = f"Adapt the other users of {change.shared} to the change"
+        found = replace(found, root=change.service, affected=affected, causes=(cause,), is_clear=False, advice=advice)
+
+    first, *others = found.causes or (cause,)
+    fix = _rollback_of(changed, change)
+    if fix is not None:
+        first = first.fixed_by(fix)
+    return replace(found, causes=(first, *others), suspect=change)
 
 
 def _rollback_of(changed: Observation, change: RecentChange) -> CauseFix | None:
@@ -318,6 +329,17 @@ def _rollback_of(changed: Observation, change: RecentChange) -> CauseFix | None:
     if is_alone and (change.revision < view.revision or change.key == "replicas"):
         return replace(fix, revision=SpecRevision(change.revision - 1))
     return fix
+
+
+def _has_ended_failure(changed: Observation, seen: Observation, project: Project) -> bool:
+    """Return whether the requests of `seen` stopped failing with the last rollout of `changed`."""
+    times, rollout = project.request_times.get(seen.view.id), changed.view.rollout
+    if seen.rule not in REQUEST_RULES or times is None:
+        return False
+    if rollout.state is not RolloutState.COMPLETED or (rollout.ended_at_ms or 0) < seen.onset_ms:
+        return False
+    handover = Handover(changed_ms(replace(changed, since_ms=seen.now_ms)), rollout.ended_at_ms or 0)
+    return times.has_recovered_with(handover, seen.since_ms)
 
 
 def _is_routine(line: Line) -> bool:
