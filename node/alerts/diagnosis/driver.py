@@ -131,10 +131,6 @@ class Diagnoser:
             observation=at, summary=summary, causes=found.causes, evidence=found.evidence, root_service=found.root
         )
 
-    def can_roll_back_alone(self, service: ServiceId) -> bool:
-        """Return whether a rollback of only `service` is safe, and leaves its project on one release."""
-        return self._collector.cluster.rollback_scope(service) in {None, display_name(service)}
-
     def is_being_updated(self, service: ServiceId) -> bool:
         """Return whether an update has shut the project of `service`, so that nothing else may change it."""
         return is_shut(self._collector.cluster.state(), split_service_id(service)[0])
@@ -175,6 +171,8 @@ class Diagnoser:
                 events.setdefault(event.service, []).append(event)
         observed = await self._collector.observe(services, alerts, events, situation.now_ms, situation.projects)
         faults = host_faults(situation.alerts, situation.events, self._collector.cluster.hosts(situation.now_ms))
+        traffic = await self._read_traffic(tuple(alerts.values()), situation.now_ms)
+        request_times = {service: seen.times for service, seen in traffic.items() if not seen.uncounted_nodes}
         removed = frozenset(one for one, of in events.items() if _was_removed(of))
         projects: dict[ProjectName, Project] = {}
         diagnoses = {}
@@ -186,7 +184,13 @@ class Diagnoser:
                 since_ms = min(seen.since_ms for seen in observed.values() if seen.view.project == name)
                 changed = tuple(self._collector.changed_services(specs, since_ms))
                 projects[name] = Project(
-                    observed=observed, names=names, specs=specs, removed=removed, faults=faults, changed=changed
+                    observed=observed,
+                    names=names,
+                    specs=specs,
+                    removed=removed,
+                    faults=faults,
+                    changed=changed,
+                    request_times=request_times,
                 )
             diagnoses[service] = diagnose(service, projects[name])
             await trio.lowlevel.checkpoint()

@@ -10,6 +10,7 @@ from node.alerts.diagnosis.cause_ranking import LogCauses
 from node.alerts.diagnosis.evidence import changed_ms, evidence_of, full_mount, recent_secrets
 from node.alerts.diagnosis.host_faults import HostFault
 from node.alerts.diagnosis.observations import Observation
+from node.monitoring.timeseries.handovers import RequestTimes
 from orca.model.alert import CauseKind, Evidence, PossibleCause, RankedBy
 from orca.model.ids import ServiceId, ServiceName
 from orca.model.incident_evidence import RecentChange
@@ -31,7 +32,7 @@ _OF_SETTINGS: Final = CONNECTION_ERRORS | {
 class Project(msgspec.Struct, frozen=True, kw_only=True):
     """The observed services, the names and specs of all in the project, removed ones, and the faults of hosts.
 
-    `changed` are the services with a recent revision. Their logs have not been read.
+    `changed` have a recent revision, and their logs have not been read. `request_times` cover all live nodes.
     """
 
     observed: Mapping[ServiceId, Observation]
@@ -40,6 +41,7 @@ class Project(msgspec.Struct, frozen=True, kw_only=True):
     removed: frozenset[ServiceId] = frozenset()
     faults: tuple[HostFault, ...] = ()
     changed: tuple[Observation, ...] = ()
+    request_times: Mapping[ServiceId, RequestTimes] = {}
 
 
 class Diagnosis(msgspec.Struct, frozen=True, kw_only=True):
@@ -48,7 +50,7 @@ class Diagnosis(msgspec.Struct, frozen=True, kw_only=True):
     `line` is the log line behind the first cause, and `start_error` the runtime's message if the program never ran.
     `is_clear` is false if that cause is only a guess. With `fault`, the root service is itself the victim of a host.
     `advice` replaces the usual one for the cause, and `is_recovering` means that the cause has ended. `unread` names
-    the services whose logs could not be read. `changes` has the most suspect first.
+    the services whose logs could not be read. `changes` has the most suspect first, and the summary names `suspect`.
     """
 
     root: ServiceId
@@ -64,6 +66,7 @@ class Diagnosis(msgspec.Struct, frozen=True, kw_only=True):
     is_recovering: bool = False
     unread: tuple[str, ...] = ()
     changes: tuple[RecentChange, ...] = ()
+    suspect: RecentChange | None = None
 
     @property
     def kind(self) -> CauseKind:

@@ -41,14 +41,16 @@ def with_impact(
 ) -> AlertView:
     """Add the impact to a firing alert. The fault of a host keeps the `stranded` services from running."""
     services = harmed_services(alert)
-    measured = [service for service in services if service in traffic]
+    measured = [service for service in services if service in traffic and traffic[service].is_recent]
     down = [service for service in services if service in stranded or _is_down(observed.get(service))]
 
     impact = AlertImpact(text="")
     if measured:
         worst = max(measured, key=lambda service: _harm_of_requests(traffic[service]))
         requests = "requests" if worst == alert.service else f"requests to {display_name(worst)}"
-        impact = _of_requests(requests, traffic[worst])
+        times = traffic[worst].times
+        is_over = alert.is_recovering and times.last_ms > times.last_bad_ms  # its share is that of the past
+        impact = _of_requests(requests, Traffic() if is_over else traffic[worst])
         alert = _with_current_figures(alert, traffic[worst], events)
 
     sentences = [impact.text]
@@ -154,4 +156,4 @@ def _with_current_figures(alert: AlertView, traffic: Traffic, events: Iterable[N
     outdated = {quotable(event.message) for event in shares}
     without_share = f"{alert.subject}: too many responses were 5xx errors recently"
     quotes = dict.fromkeys(without_share if quote in outdated else quote for quote in alert.quotes)
-    return replace(alert, quotes=tuple(quotes), last_ms=WallMs(max(alert.last_ms, traffic.last_bad_ms)))
+    return replace(alert, quotes=tuple(quotes), last_ms=WallMs(max(alert.last_ms, traffic.times.last_bad_ms)))

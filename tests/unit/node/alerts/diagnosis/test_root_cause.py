@@ -15,6 +15,7 @@ from orca.model.core_api_view import AllocationView, FieldChange, MountSpace, Re
 from orca.model.event import EventKind, NodeEvent, Severity
 from orca.model.listener import Listener
 from orca.model.references.mentions import dependencies_of, hosts_in
+from orca.model.remedy import CauseFix, RemedyAction
 from orca.model.spec import ContainerImage, MountSpec, PortSpec, RouteSpec, ServiceSpec
 from simulations.bench.incidents import view_of
 
@@ -37,8 +38,9 @@ def service(name, port, *logs, rule=None, ready=1, listens=None, failure=None, *
     event = NodeEvent(sequence=1, at_ms=0, node="n", kind=kind, message="failed", reason=failure or "", exit_code=code)
     failures = (event,) if failure or rule is LOOP else ()
     view = view_of(spec, ready=0 if failures else ready)
+    lines, rollback = informative_lines(logs), CauseFix(action=RemedyAction.ROLLBACK, service=spec.id)
     return Observation(
-        view=view, spec=spec, rule=rule, failures=failures, lines=informative_lines(logs), stats=(stats,)
+        view=view, spec=spec, rule=rule, failures=failures, lines=lines, stats=(stats,), rollback=rollback
     )
 
 
@@ -204,11 +206,12 @@ def test_recent_revision_is_evidence_without_its_secret_values():
         FieldChange(key="command", before="", after='["redis-server","--requirepass","k3g"]'),
     )
     revision = RevisionView(
-        revision=1, created_at_ms=0, cause="", workload="", replicas=1, is_current=True, fields=fields
+        revision=2, created_at_ms=0, cause="", workload="", replicas=1, is_current=True, fields=fields
     )
-    seen = replace(api("KeyError: 'MODE'", rule=LOOP), revisions=(revision,))
+    seen = api("KeyError: 'MODE'", rule=LOOP)
+    seen = replace(seen, view=replace(seen.view, revision=2), revisions=(revision,))
     recent, old = (diagnose(seen.spec.id, project_of(replace(seen, since_ms=ms))) for ms in (5_000, 5_000_000))
-    assert "revision 1 of api changed env.DB_PASSWORD (value not shown), removed env.MODE" in str(recent.evidence)
+    assert "revision 2 of api changed env.DB_PASSWORD (value not shown), removed env.MODE" in str(recent.evidence)
     assert not any(secret in str(recent) for secret in ("hunter2", "k3g"))
     assert [one.causes[0].command for one in (recent, old)] == ["orca rollback api", "orca export api"]
 

@@ -12,7 +12,8 @@ from node.alerts.diagnosis.impact.measurement import Traffic, measure
 from node.alerts.notifications.templates import describe
 from node.alerts.notifications.update_policy import ChannelKnowledge
 from node.core.open_alerts import with_alerts
-from node.monitoring.timeseries.request_rates import STEP_S, TrafficMetrics
+from node.monitoring.timeseries.request_rates import TrafficMetrics
+from node.monitoring.timeseries.traffic_windows import STEP_S
 from node.proxy.path_pattern import path_pattern, representative_path
 from node.proxy.request_metrics import FAILING_PATHS_MAX, RequestMetrics
 from orca.commands.ps import degraded_of
@@ -71,13 +72,20 @@ def test_impact_describes_only_the_present_trouble(steps, text):
     assert assessed(served(steps)).impact.text == text
 
 
+def test_errors_of_a_cause_that_has_ended_are_no_impact_once_requests_succeed():
+    assert assessed(served([[BAD] * 4] * 6 + [[GOOD]]), is_recovering=True).impact.text == "No requests fail now."
+    assert assessed(served([[BAD] * 4] * 6), is_recovering=True).impact.failed_share == 1
+
+
 def test_share_counts_the_requests_of_all_nodes_whatever_their_clocks():
     impact = assessed(served([[BAD] * 10] * 12), served([[GOOD] * 30] * 12, clock_s=777)).impact
     assert impact.failed_share == 0.25
 
 
 def test_requests_from_minutes_ago_say_nothing_about_now():
-    assert measure([served([[BAD] * 9] + [[]] * 30)], NOW_MS) is None
+    silent = served([[BAD] * 9] + [[]] * 30)
+    assert assessed(silent).impact is None
+    assert measure([silent], NOW_MS).times.last_bad_ms == NOW_MS - 150_000
 
 
 def test_alert_has_one_share_and_the_time_of_the_last_error():
