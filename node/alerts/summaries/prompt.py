@@ -54,12 +54,15 @@ class Prompt(msgspec.Struct, frozen=True, kw_only=True):
 
 def summary_prompt(report: IncidentReport) -> Prompt:
     """Return the prompt for the summary of an incident."""
-    changes = _suspect_changes(report)
+    suspects = _suspect_changes(report)
+    changes = [_REVISION.sub("", item.text) for item in suspects]
     settings = [change for change in changes if not _VALUE_UNKNOWN.match(change)]
 
     second_opening = ""
     if len(changes) > 1 and settings:
         question = "which one change explains it, and how?"
+    elif settings and suspects[0].support is ChangeSupport.POSSIBLE:
+        question = "is the change related to it, or not?"  # asked how, a model finds a way even for a harmless one
     elif settings:
         question = "how can the change have caused it?"
     else:
@@ -92,7 +95,7 @@ def _evidence(report: IncidentReport, changes: list[str]) -> str:
     return re.sub(rf"(?<![\w/.-]){re.escape(project)}/(?=\w)", "", evidence)
 
 
-def _suspect_changes(report: IncidentReport) -> list[str]:
+def _suspect_changes(report: IncidentReport) -> list[ReportItem]:
     """Return only the most suspect changes, because a model tends to blame any change that it is given."""
     # A later change, such as a rollback, is a reaction.
     changes = [item for item in _section(report, ReportSection.CHANGES) if (item.at_ms or 0) <= report.since_ms]
@@ -102,7 +105,7 @@ def _suspect_changes(report: IncidentReport) -> list[str]:
 
     # If the finding leaves out the only change, the rules have found a reason to.
     suspects = blamed or named or (possible if len(possible) > 1 else [])
-    return [_REVISION.sub("", item.text) for item in suspects[:CHANGES_MAX]]
+    return suspects[:CHANGES_MAX]
 
 
 def _log_lines(report: IncidentReport) -> list[str]:

@@ -62,9 +62,11 @@ def test_model_is_asked_about_a_change_only_if_it_is_suspect_and_has_a_value_to_
     assert question in prompt.task
 
 
-def test_possible_change_that_the_finding_names_is_given():
+def test_possible_change_that_the_finding_names_is_given_with_an_open_question():
     named = change(SSL, POSSIBLE)
-    assert f"Change: api {SSL}" in prompt_for(named, finding=f"{FINDING} Shortly before, {named.text}.").evidence
+    prompt = prompt_for(named, finding=f"{FINDING} Shortly before, {named.text}.")
+    assert f"Change: api {SSL}" in prompt.evidence
+    assert "related to it, or not?" in prompt.task
 
 
 def test_lines_that_give_instructions_are_left_out():
