@@ -7,9 +7,8 @@ the feasible nodes. `planner` combines the results with each rollout's status. `
 decisions to users, on any node.
 
 Reservations per node (`capacity`) and the set of idle services are cached between plans, so a plan's cost depends on
-what changed. From 256 nodes on, the same numbers are also kept in NumPy arrays (`vectorized_ranking`), which makes the
-cost per allocation nearly independent of cluster size. Caching never changes the resulting plan. If many services need
-attention at once, the leader spreads them over several plans (`review_queue`).
+what changed. Caching never changes the resulting plan. If many services need attention at once, the leader spreads them
+over several plans (`review_queue`).
 
 A rollout follows these rules, so that a failed deploy never takes down working replicas. A new allocation is healthy
 once it has been ready for `min_healthy_time_s`. The count stays within `max_surge` above and `max_unavailable` below

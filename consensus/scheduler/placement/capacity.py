@@ -1,12 +1,11 @@
 """Live nodes and their reservations, cached between plans and updated incrementally.
 
-A service is recounted only when its allocations or their statuses change. From `COLUMNS_FROM` nodes on, the same
-numbers are also kept in arrays (`vectorized_ranking`), so that one operation filters and ranks all nodes.
+A service is recounted only when its allocations or their statuses change.
 """
 
 import operator
 from collections.abc import Collection
-from typing import TYPE_CHECKING, Any, Final, Protocol
+from typing import Any, Protocol
 
 import msgspec
 
@@ -27,12 +26,6 @@ from orca.model.allocation import TERMINAL_PHASES
 from orca.model.ids import NodeId, ServiceId
 from orca.model.node import NodeFacts
 from orca.model.spec import ContainerImage, ServiceSpec
-
-if TYPE_CHECKING:
-    from consensus.scheduler.placement.vectorized_ranking import Columns
-
-COLUMNS_FROM: Final = 256
-"""The cluster size that justifies importing NumPy, which costs 17 MB and a third of a second."""
 
 
 class _Reservation(msgspec.Struct, frozen=True, gc=False):
@@ -55,19 +48,17 @@ class Adder(Protocol):
 class NodeTable:
     """The scheduler's node table. Call `refresh` before each use and `add` for each new placement."""
 
-    def __init__(self, columns_from: int = COLUMNS_FROM) -> None:
+    def __init__(self) -> None:
         self.sites: list[NodeSnapshot] = []
         self.by_id: dict[NodeId, NodeSnapshot] = {}
         self.is_draining = False
         self.index: dict[NodeId, int] = {}
         self.version = 0
         self.groups = ServiceGroups()
-        self._columns_from = columns_from
         self._facts: list[NodeFacts] = []
         self._records: list[NodeRecord] = []
         self._machines: dict[NodeId, str] = {}
         """Nodes that are down stay in it, because the images that they built are still placed."""
-        self._columns: Columns | None = None
         self._usages: dict[NodeId, Usage] = {}
         self._shares: dict[ServiceId, list[_Reservation]] = {}
         self._changes = ChangeReader[ServiceId]()
@@ -113,7 +104,6 @@ class NodeTable:
         self.is_draining = any(one.is_draining for one in sites)
         self.index = {one.id: number for number, one in enumerate(sites)}
         self.version += 1
-        self._columns = None
 
     def _recount(self, state: ClusterState, beliefs: ObservedState, service: ServiceId) -> None:
         statuses = beliefs.statuses
@@ -149,7 +139,6 @@ class NodeTable:
             usage = self.usage(share.node)
             usage.remove(share.spec, share.number)
             usage.gpus.difference_update(share.gpus)
-            self._touch(share.node)
             holders = self._holders[source_of(share.spec)]
             holders[share.node] -= share.number
             if not holders[share.node]:
@@ -169,7 +158,7 @@ class NodeTable:
         service = spec.id
         shares = self._shares.setdefault(service, [])
         holders = self._holders.setdefault(source_of(spec), {})
-        usages, index = self._usages, self.index
+        usages = self._usages
         self._unchecked.add(service)
 
         wanted = spec.resources.gpu
@@ -186,8 +175,6 @@ class NodeTable:
             if gpus:
                 usage.gpus.update(gpus)
             holders[node] = holders.get(node, 0) + number
-            if self._columns is not None and (place := index.get(node)) is not None:
-                self._columns.touch(place)
 
         return add
 
@@ -219,20 +206,6 @@ class NodeTable:
     def nodes_with_source(self, spec: ServiceSpec) -> dict[NodeId, int]:
         """Return the nodes that already run the same image or module, and so need not fetch it."""
         return self._holders.get(source_of(spec), {})
-
-    def columns(self) -> "Columns | None":
-        """Return the table as arrays, or None for a small cluster."""
-        if len(self.sites) < self._columns_from:
-            return None
-        if self._columns is None:
-            from consensus.scheduler.placement.vectorized_ranking import Columns
-
-            self._columns = Columns(self.sites, [self.usage(one.id) for one in self.sites])
-        return self._columns
-
-    def _touch(self, node: NodeId) -> None:
-        if self._columns is not None and (number := self.index.get(node)) is not None:
-            self._columns.touch(number)
 
 
 def build_node_table(state: ClusterState, beliefs: ObservedState) -> NodeTable:

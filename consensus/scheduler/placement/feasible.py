@@ -18,8 +18,6 @@ from orca.model.spec import Protocol, ServiceSpec
 from orca.model.units import format_bytes, format_cpu
 
 PublishedPort = tuple[int, Protocol]
-FREE_MIN: Final = 0.01
-"""The fraction of a node that ranking always counts as free, so that full nodes still differ by their replicas."""
 
 
 class Outlook(enum.Enum):

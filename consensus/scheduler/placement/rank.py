@@ -9,13 +9,15 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from typing import Final, TypeAlias
 
 from consensus.scheduler.placement.capacity import NodeTable
-from consensus.scheduler.placement.feasible import FREE_MIN, AllowedNodes, Usage, check_current_usage, check_node
+from consensus.scheduler.placement.feasible import AllowedNodes, Usage, check_current_usage, check_node
 from consensus.scheduler.placement.node_snapshot import NodeSnapshot
 from orca.model.ids import NodeId
 from orca.model.placement_constraint import attribute_of, parse_constraint
 from orca.model.spec import PlacementStrategy, ServiceSpec
 
 Key: TypeAlias = tuple[float, ...]
+_FREE_MIN: Final = 0.01
+"""The fraction of a node that ranking always counts as free, so that full nodes still differ by their replicas."""
 _OUTGOING_WEIGHT: Final = 2**-16
 """A replica that is being replaced only breaks ties, or an update could end with two new ones on one node."""
 
@@ -39,7 +41,7 @@ def load_of(site: NodeSnapshot, usage: Usage) -> float:
 def _crowding(site: NodeSnapshot, usage: Usage) -> float:
     """Return the replicas per byte of free memory with one more. Reservations count if they exceed what is in use."""
     used = max(load_of(site, usage), site.facts.memory_used_percent / 100)
-    return (usage.replicas + 1) / (max(FREE_MIN, 1 - used) * max(1, site.facts.memory_bytes))
+    return (usage.replicas + 1) / (max(_FREE_MIN, 1 - used) * max(1, site.facts.memory_bytes))
 
 
 def choose_nodes(
@@ -70,12 +72,7 @@ def choose_nodes(
         site = fleet.sites[place]
         return check_current_usage(spec, site, fleet.usage(site.id)) is None
 
-    columns = None if bounds is not None and bounds.ignores_cordon else fleet.columns()
-    if columns is None:
-        ordered: Iterable[int] = sorted(filter(takes, range(len(fleet.sites))), key=key)
-    else:
-        at = {fleet.index[node]: count for node, count in replicas.items() if node in fleet.index}
-        ordered = columns.order(spec, bounds, at, [fleet.index[one] for one in holders if one in fleet.index]).tolist()
+    ordered = sorted(filter(takes, range(len(fleet.sites))), key=key)
     label = spec.placement.spread
     if label is None:
         zones = {"": _ZoneQueue(iter(ordered), key, still_takes)}

@@ -3,9 +3,8 @@
 import pytest
 from msgspec.structs import replace
 
-from consensus.scheduler.placement.feasible import Usage, check_static_fit
+from consensus.scheduler.placement.feasible import check_static_fit
 from consensus.scheduler.placement.node_snapshot import snapshot_nodes
-from consensus.scheduler.placement.vectorized_ranking import Columns
 from consensus.state.commands import PinImage
 from consensus.state.host_ties import host_tie
 from consensus.state.schema import schema_of, schema_of_spec
@@ -57,13 +56,11 @@ def sites_of(world):
 def test_replicas_run_only_where_their_image_does(world, mode, pin, placement, names):
     spec = with_pin(make_spec(replicas=3, mode=mode, placement=placement), pin)
     sites = sites_of(world)
-    columns = Columns(sites, [Usage() for _ in sites])
 
     world.deploy(spec)
 
     expected = {f"n-{name}" for name in names}
     assert set(world.hosts()) == expected
-    assert {sites[number].id for number in columns.order(spec, None, {}, ())} == expected
     assert {site.id for site in sites if check_static_fit(job_of(spec, "run", {}), site) is None} == expected
 
 

@@ -1,4 +1,4 @@
-"""Plan invariants on generated clusters, and agreement of vectorized and scalar placement."""
+"""Plan invariants on generated clusters."""
 
 import random
 from typing import Any
@@ -8,7 +8,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from consensus.scheduler.observed_state import ObservedState
-from consensus.scheduler.placement.capacity import NodeTable
+from consensus.scheduler.placement.capacity import build_node_table
 from consensus.scheduler.placement.feasible import AllowedNodes, check_node, check_static_fit
 from consensus.scheduler.placement.node_snapshot import snapshot_nodes
 from consensus.scheduler.placement.rank import choose_nodes
@@ -84,25 +84,22 @@ def admit(state: ClusterState, facts: tuple[NodeFacts, ...], draw: random.Random
 
 @settings(max_examples=examples(60), deadline=None)
 @given(st.data(), nodes(), st.integers(0, 2**32))
-def test_vectorized_and_scalar_placement_choose_the_same_nodes(
+def test_placement_stops_short_only_when_no_node_can_take_another_replica(
     data: st.DataObject, facts: tuple[NodeFacts, ...], seed: int
 ) -> None:
     cluster, rng = Cluster(), random.Random(seed)
     admit(cluster.state, facts, rng)
     observed = ObservedState(nodes={one.id: one for one in facts})
-    one_by_one, in_columns = NodeTable(columns_from=10**9), NodeTable(columns_from=0)
-    for fleet in (one_by_one, in_columns):
-        fleet.refresh(cluster.state, observed)
+    fleet = build_node_table(cluster.state, observed)
     for name in ("db", "web", "api", "web"):
         spec = data.draw(specs(name))
         bounds = data.draw(
             st.sampled_from([None, AllowedNodes(frozenset({NodeId("n-n0"), NodeId("n-n1")}), "has no data")])
         )
         number = data.draw(st.integers(0, 9))
-        chosen = choose_nodes(spec, one_by_one, number, bounds)
-        assert choose_nodes(spec, in_columns, number, bounds) == chosen
+        chosen = choose_nodes(spec, fleet, number, bounds)
         if len(chosen) < number:
-            refused = [check_node(spec, site, one_by_one.usage(site.id), bounds) for site in one_by_one.sites]
+            refused = [check_node(spec, site, fleet.usage(site.id), bounds) for site in fleet.sites]
             assert all(refused), "a node could have taken one more"
 
 
@@ -246,14 +243,12 @@ def test_spread_balances_zones_then_nodes_and_packing_fills_one_node_first() -> 
     zones = {"a": "x", "b": "x", "c": "y", "d": "y"}
     facts = tuple(make_node(name, labels={"zone": zone}) for name, zone in zones.items())
     state, observed = ClusterState(), ObservedState(nodes={one.id: one for one in facts})
-    for columns_from in (0, 100):
-        fleet = NodeTable(columns_from)
-        fleet.refresh(state, observed)
-        spread = make_spec(placement=PlacementSpec(spread="zone"), resources=Resources(cpu_milli=MilliCpu(1000)))
-        assert choose_nodes(spread, fleet, 5) == ["n-a", "n-c", "n-b", "n-d", "n-a"]
-        fleet.refresh(state, observed)
-        packed = make_spec(
-            placement=PlacementSpec(strategy=PlacementStrategy.BIN_PACK),
-            resources=Resources(cpu_milli=MilliCpu(2000)),
-        )
-        assert choose_nodes(packed, fleet, 5) == ["n-a", "n-a", "n-b", "n-b", "n-c"]
+    fleet = build_node_table(state, observed)
+    spread = make_spec(placement=PlacementSpec(spread="zone"), resources=Resources(cpu_milli=MilliCpu(1000)))
+    assert choose_nodes(spread, fleet, 5) == ["n-a", "n-c", "n-b", "n-d", "n-a"]
+    fleet.refresh(state, observed)
+    packed = make_spec(
+        placement=PlacementSpec(strategy=PlacementStrategy.BIN_PACK),
+        resources=Resources(cpu_milli=MilliCpu(2000)),
+    )
+    assert choose_nodes(packed, fleet, 5) == ["n-a", "n-a", "n-b", "n-b", "n-c"]
