@@ -29,55 +29,26 @@ from consensus.state.commands.restores import RestoreProject
 from consensus.state.commands.services_and_plans import PutServices
 from consensus.state.schema_gates import SchemaGate
 from orca.errors import NotAvailableError
+from orca.model.compatibility.fields import fields_of, used_fields
 from orca.model.failover import DEFAULT_SNAPSHOT_EVERY_S
 from orca.model.ids import NodeId
-from orca.model.image_pin import pin_of
-from orca.model.options_for_older_nodes import without_file_owners, without_strictness
 from orca.model.published_ports import loopback_relays_of
-from orca.model.spec import ContainerImage, ServiceSpec, struct_fields, without_lifecycle_options, without_wasm_options
-from orca.model.storage import without_storage_options
+from orca.model.spec import ServiceSpec
 
 _CRON_SINCE_2: Final = re.compile(r"@midnight|@annually|\b(?!(?:sun|0+)-)\w+-(?:sun|0+)\b\S*\s*$", re.IGNORECASE)
 """Cron forms that a leader of schema 1 would store but never run: two shorthands, and ranges that end on Sunday."""
 
 
-def schema_of_spec(spec: ServiceSpec) -> int:  # noqa: C901, PLR0911 - one for each gate
+def schema_of_spec(spec: ServiceSpec) -> int:
     """Return the oldest schema that has every field that `spec` uses."""
-    if spec.failover is not None and spec.failover.disposable:
-        return SchemaGate.DISPOSABLE_PATHS
+    schemas = [field.since.schema for field in used_fields(spec)]
+
+    # Older nodes can decode these two, but would do the wrong thing with them.
+    if spec.schedule is not None and _CRON_SINCE_2.search(spec.schedule.cron):
+        schemas.append(2)
     if spec.relayed_ports and loopback_relays_of(spec):
-        return SchemaGate.LOOPBACK_RELAYS
-    if pin_of(spec).version:
-        return SchemaGate.IMAGE_VERSIONS
-    if (setting := spec.updates) is not None:
-        has_options = bool(setting.exempt or setting.budget_bytes or setting.allows_outgoing)
-        return SchemaGate.UPDATE_CONTROLS if has_options else SchemaGate.UPDATES
-    if without_strictness(spec) is not spec:
-        return SchemaGate.WITNESSES
-    if spec.holds_calls or spec.is_tunnel or spec.ingress.tunnel is not None:
-        return SchemaGate.HELD_CALLS
-    if spec.relayed_ports or spec.has_append_only_file or spec.ingress.unheld_ports:
-        return SchemaGate.HELD_OUTPUT
-    if spec.placement.architecture or pin_of(spec).architectures:
-        return SchemaGate.ARCHITECTURES
-    if _sets_snapshot_interval(spec):
-        return SchemaGate.SNAPSHOT_INTERVAL
-    if _failover_key(spec):
-        return 4
-    if spec != without_file_owners(spec) or (spec.schedule is not None and spec.schedule.timeout_s is not None):
-        return 3
-    if not spec.placement.rebalance or spec.standby is not None or spec.postgres is not None:
-        return 3
-    source = spec.source
-    is_resolved = isinstance(source, ContainerImage) and bool(source.digest or source.volumes or source.origin)
-    has_options = spec.network is not None or (isinstance(source, ContainerImage) and source.options is not None)
-    has_options = has_options or spec != without_wasm_options(spec)
-    has_options = has_options or (spec.schedule is not None and _CRON_SINCE_2.search(spec.schedule.cron) is not None)
-    return 2 if is_resolved or has_options or spec != without_lifecycle_options(without_storage_options(spec)) else 1
-
-
-def _sets_snapshot_interval(spec: ServiceSpec) -> bool:
-    return spec.failover is not None and spec.failover.snapshot_every_s != DEFAULT_SNAPSHOT_EVERY_S
+        schemas.append(SchemaGate.LOOPBACK_RELAYS)
+    return max(schemas)
 
 
 def _failover_key(spec: ServiceSpec) -> str:
@@ -86,7 +57,7 @@ def _failover_key(spec: ServiceSpec) -> str:
         return "failover.disposable"
     if spec.ingress.tunnel is not None:
         return "ingress.tunnel"
-    if _sets_snapshot_interval(spec):
+    if spec.failover is not None and spec.failover.snapshot_every_s != DEFAULT_SNAPSHOT_EVERY_S:
         return "failover.snapshot_every"
     if spec.ingress.unheld_ports:
         return "ingress.unheld_ports"
@@ -112,9 +83,8 @@ def schema_of(command: CommandStruct) -> int:
         needed = SchemaGate.FORMER_SERVICES
     if not command.fields_since:
         return needed
-    for field in struct_fields(type(command)):
-        default = field.default_factory() if callable(field.default_factory) else field.default
-        if field.name in command.fields_since and getattr(command, field.name) != default:
+    for field in fields_of(type(command)):
+        if field.name in command.fields_since and getattr(command, field.name) != field.default:
             needed = max(needed, command.fields_since[field.name])
     return needed
 

@@ -6,8 +6,8 @@ from typing import Final
 class SchemaGate:
     """The schema that each feature needs. Below it, a node behaves like the releases that lack the feature.
 
-    A released number never changes. A command declares its own schema, in `since` and `fields_since`. This is not an
-    enum, because members with equal values would be aliases of each other.
+    A released number never changes. A command declares its own schema, in `since` and `fields_since`, and a field of a
+    spec in `Since`. This is not an enum, because members with equal values would be aliases of each other.
     """
 
     API_NAMES: Final = 2  # any signer understands a request for a certificate with API names
@@ -48,7 +48,6 @@ class SchemaGate:
     HISTORY_AFTER_REMOVAL: Final = 5  # a project's history outlasts the removal of its volumes
     PREVIEW_BUDGETS: Final = 5  # a preview records its space budget
     REVISION_KINDS: Final = 5  # a revision records whether a deploy or a rollback made it
-    SNAPSHOT_INTERVAL: Final = 5  # a spec may set `failover.snapshot_every`
     JOURNALS: Final = 5  # no member of a pool can go back to a release that would ignore its journal
     HELD_OUTPUT: Final = 5  # every ingress holds streams and serves published ports, and a spec may ask for that
     KEPT_HOSTNAMES: Final = 5  # the hostnames of replicas are recorded
@@ -68,7 +67,6 @@ class SchemaGate:
     WITNESSES: Final = 6  # a node may be a witness, and a spec may insist on a second copy beside one
     UPDATES: Final = 6  # every ingress makes the clients of a project wait during its update
 
-    DISPOSABLE_PATHS: Final = 7  # a spec may set `failover.disposable`
     PROJECT_VARIABLES: Final = 7  # a revision pins the variables that its project had stored
     DIRECTORY_SEEDS: Final = 7  # every node can fill a new directory, and a volume records what it started with
     WEBHOOK_SOURCES: Final = 7  # a webhook records the outcome of its last deploy, and may poll or name a directory

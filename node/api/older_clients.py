@@ -1,7 +1,7 @@
 """Serve the clients of earlier releases, which reject a whole response for an unknown spec field or enum value.
 
-The two tables say what each release added. It is hidden from older clients, and restored when they write a spec back.
-Every other client gets the same, complete response. `tests/recorded/test_older_clients.py` checks the tables.
+What a later release added is hidden from them, and restored when they write a spec back. Every other client gets the
+same, complete response. `tests/recorded/test_older_clients.py` checks what is hidden against each released client.
 """
 
 import enum
@@ -13,30 +13,19 @@ from msgspec.structs import replace
 from orca.errors import ConflictError
 from orca.http import Request
 from orca.model.alert import AlertRule, CauseKind, EvidenceKind, RulesReply
+from orca.model.compatibility.fields import fields_of
 from orca.model.core_api_view import EventsReply
 from orca.model.event import EventKind
-from orca.model.failover import FailoverSpec
-from orca.model.ingress import IngressSpec
 from orca.model.job_derivation import job_of
 from orca.model.open_enum import OpenEnum, is_known
 from orca.model.options_for_older_nodes import for_released_client
-from orca.model.postgres import PostgresSpec
 from orca.model.remedy import RemediesReply, RemedyAction
-from orca.model.rollout_settings import DeploySpec
-from orca.model.route_rules import RouteRules
 from orca.model.spec import (
-    ContainerImage,
     DependencySpec,
     FileSpec,
-    ImageOrigin,
     MountSpec,
-    PlacementSpec,
-    RestartSpec,
-    ScheduleSpec,
     ServiceSpec,
-    WasmModule,
 )
-from orca.model.updates.setting import UpdateSetting
 from orca.release import Release, release_of
 from orca.version import VERSION
 
@@ -46,45 +35,6 @@ FIRST_BUILD: Final[Release] = (0, 0)
 """The first of the two builds that were released as 0.1.0."""
 OPEN_ENUMS_SINCE: Final[Release] = (0, 3)
 
-ADDED_FIELDS: Final[dict[Release, dict[type[msgspec.Struct], str]]] = {
-    (0, 1): {
-        ServiceSpec: "network healthcheck",
-        ContainerImage: "digest volumes origin options",
-        WasmModule: "allowed_hosts has_orca_env",
-        MountSpec: "shared is_data must_exist content options",
-        DependencySpec: "is_required restarts",
-        RestartSpec: "may_finish",
-        DeploySpec: "allows_overlap",
-    },
-    (0, 2): {
-        ServiceSpec: "standby postgres",
-        FileSpec: "uid gid",
-        PlacementSpec: "rebalance",
-        ScheduleSpec: "timeout_s",
-    },
-    (0, 3): {
-        ServiceSpec: "failover",
-        RouteRules: "hold",
-    },
-    (0, 4): {
-        FailoverSpec: "snapshot_every_s",
-        ServiceSpec: "relayed_ports has_append_only_file",
-        IngressSpec: "unheld_ports",
-        ImageOrigin: "architectures",
-        PlacementSpec: "architecture",
-    },
-    (0, 5): {
-        ServiceSpec: "holds_calls is_tunnel updates",
-        IngressSpec: "tunnel",
-        FailoverSpec: "is_strict",
-        PostgresSpec: "is_strict",
-    },
-    (0, 6): {
-        FailoverSpec: "disposable",
-        UpdateSetting: "exempt budget_bytes allows_outgoing",
-        ImageOrigin: "version",
-    },
-}
 ADDED_VALUES: Final[dict[Release, dict[type[enum.Enum], str]]] = {
     (0, 1): {
         AlertRule: "node-cloned volume-lost standby-stale relay-full",
@@ -149,7 +99,8 @@ def older_release(request: Request) -> Release | None:
 
 def hidden_fields(release: Release, kind: type[msgspec.Struct]) -> list[str]:
     """Return the fields of `kind` that the client of `release` rejects."""
-    return [name for since, added in ADDED_FIELDS.items() if release < since for name in added.get(kind, "").split()]
+    # Each release has added one schema: 0.1 has schema 2, and so on.
+    return [field.name for field in fields_of(kind) if release < (0, field.since.schema - 1)]
 
 
 def can_decode(release: Release | None, member: enum.Enum) -> bool:
@@ -198,14 +149,12 @@ def _reduced_struct(release: Release, value: msgspec.Struct) -> msgspec.Struct:
         case ServiceSpec() if release == FIRST_BUILD:
             value = for_released_client(value)  # turns a health check into the probes that stood for it
     changes: dict[str, Any] = {}
-    if hidden := hidden_fields(release, type(value)):
-        for field in msgspec.structs.fields(value):
-            default = field.default_factory() if callable(field.default_factory) else field.default
-            if field.name in hidden and getattr(value, field.name) is not default:
-                changes[field.name] = default
-    for name in value.__struct_fields__:
-        if name not in hidden and (reduced := _reduced(release, getattr(value, name))) is not getattr(value, name):
-            changes[name] = reduced
+    hidden = hidden_fields(release, type(value))
+    for field in fields_of(type(value)):
+        content = getattr(value, field.name)
+        shown = field.default if field.name in hidden else _reduced(release, content)
+        if shown is not content:
+            changes[field.name] = shown
     return replace(value, **changes) if changes else value
 
 

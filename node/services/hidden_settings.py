@@ -4,7 +4,7 @@ from dataclasses import dataclass
 
 from msgspec.structs import replace
 
-from node.api.older_clients import ADDED_FIELDS, hides_settings, older_release, with_hidden_settings
+from node.api.older_clients import hides_settings, older_release, with_hidden_settings
 from node.core.state_freshness import StateReader
 from node.services.queries import ServiceQueries
 from orca.http import Request
@@ -24,7 +24,7 @@ class HiddenSettings:
     async def restore(self, http: Request, request: DeployRequest, *, is_plan: bool = False) -> DeployRequest:
         """Return `request` with the settings that were hidden from its sender. Raises OrcaError."""
         release = older_release(http)
-        if release is None or release >= max(ADDED_FIELDS):
+        if release is None:
             return request
         if http.content_type != "application/json":  # a file can contain any setting
             return request

@@ -32,9 +32,10 @@ from orca.client.shared_domains import DomainCalls
 from orca.client.sources import SourceCalls
 from orca.client.sso import SsoCalls
 from orca.client.typed_streams import Guarded, build_lines, events, line_items, log_records, sse_items
+from orca.client.unknown_fields import ApiDocument
 from orca.client.volumes import VolumeCalls
 from orca.client.webhooks import WebhookCalls
-from orca.errors import InvalidRequestError, NotFoundError, UpgradePendingError
+from orca.errors import InvalidRequestError, NotFoundError, OrcaError, UpgradePendingError
 from orca.http import Connect, Headers, HttpStream
 from orca.model.build import BUILD_MEDIA, BUILD_PROJECT_HEADER
 from orca.model.certificate_view import CertificatesReply, UseIssuerRequest
@@ -565,20 +566,31 @@ class NodeClient(NodeReads, CallGroup):
 
     async def _post_specs(self, target: str, request: DeployRequest, reply: type[R], *, is_write: bool) -> R:
         """Post a deploy or plan. A node that predates image pinning gets it again without the fields for that."""
-        # For a preview, the node may have to search the backup repository. Seeds may have to go to another node.
-        timeout_s = None if request.copy is None and not request.seeds else BLOB_TIMEOUT_S
         try:
-            return await self._call("POST", target, reply, request, is_write=is_write, timeout_s=timeout_s)
+            return await self._post_once(target, request, reply, is_write=is_write)
         except InvalidRequestError as error:
             plain = msgspec.structs.replace(request, logins={}, builds={}, keep_images=False)
-            if plain == request or "unknown field" not in error.message:
+            if plain == request or error.unknown_field is None:
                 raise
         warning = (
             "this node runs an older release, which ignores a changed image under the same name and this host's "
             "docker login; upgrade it, or deploy through an upgraded node"
         )
-        response = await self._call("POST", target, reply, plain, is_write=is_write)
+        response = await self._post_once(target, plain, reply, is_write=is_write)
         return msgspec.structs.replace(response, warnings=(warning,))
+
+    async def _post_once(self, target: str, request: DeployRequest, reply: type[R], *, is_write: bool) -> R:
+        """Post a deploy or plan. If the node is too old for it, the error has an `unknown_field`."""
+        # For a preview, the node may have to search the backup repository. Seeds may have to go to another node.
+        timeout_s = None if request.copy is None and not request.seeds else BLOB_TIMEOUT_S
+        try:
+            return await self._call("POST", target, reply, request, is_write=is_write, timeout_s=timeout_s)
+        except InvalidRequestError as error:
+            if error.code == InvalidRequestError.code:  # a more specific error is not from the decoder
+                with contextlib.suppress(OrcaError):  # the rejection says more than a failure to explain it
+                    document = await self._call("GET", "/v1/openapi.json", ApiDocument)
+                    error.unknown_field = document.first_unknown_field(request)
+            raise
 
     async def _change(self, service: ServiceId, verb: str) -> ChangeReply:
         return await self._write("POST", service_path(service, verb), ChangeReply, ChangeRequest())

@@ -80,7 +80,7 @@ async def _send(client: NodeClient, request: DeployRequest) -> PlanReply:
         try:
             return await client.plan(replace(request, has_secret_values=True))
         except InvalidRequestError as error:
-            if "unknown field" not in error.message:
+            if error.unknown_field is None:
                 raise
     return await client.plan(request)
 

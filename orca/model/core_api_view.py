@@ -10,6 +10,7 @@ import msgspec
 
 from orca.model.allocation import DesiredStatus, Endpoint, Health, Phase, PrepareProgress
 from orca.model.build import BuildOptions
+from orca.model.compatibility.fields import Since
 from orca.model.event import NodeEvent
 from orca.model.failover_view import FailoverView
 from orca.model.ids import (
@@ -267,8 +268,8 @@ class DeployRequest(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
     ticket: int = 0
     keep: tuple[ServiceId, ...] = ()
     credentials: Annotated[tuple[str, ...], msgspec.Meta(max_length=10_000)] = ()
-    copy: CopyRequest | None = None
-    rehearsal: RehearsalRequest | None = None
+    copy: Annotated[CopyRequest | None, Since(4, key="copy")] = None
+    rehearsal: Annotated[RehearsalRequest | None, Since(6, key="--rehearse")] = None
     variables: dict[ProjectName, ProjectVariables] = {}
     seeds: dict[str, Seed] = {}
 

@@ -1,10 +1,11 @@
 """Failover of a project's volumes: its settings, and what each node reports about its copy."""
 
 import enum
-from typing import Final
+from typing import Annotated, Final
 
 import msgspec
 
+from orca.model.compatibility.fields import Since
 from orca.model.ids import NodeId, ProjectName
 from orca.model.postgres import Priority
 from orca.model.units import WallMs
@@ -25,11 +26,11 @@ class FailoverSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
     """Keeps the project's volumes on `standbys` more nodes, one of which takes over if their owner fails.
 
     A held response fails once no standby has received anything for `hold_timeout_s`. Writes that no response waits for
-    are sent every `snapshot_every_s`, which needs schema 5. A standby that is unreachable for `rebuild_after_s` is
+    are sent every `snapshot_every_s`. A standby that is unreachable for `rebuild_after_s` is
     rebuilt elsewhere, and the contents of each are compared with the owner's every `verify_every_s`.
     With 0 `standbys`, the project only keeps its `history`, and has a standby only while it moves to that node.
-    `is_strict` (schema 6) means that the user asked for durability, which then also holds beside a witness.
-    Files below the `disposable` paths of a container (schema 7) are not reported as data outside its volumes.
+    `is_strict` means that the user asked for durability, which then also holds beside a witness.
+    Files below the `disposable` paths of a container are not reported as data outside its volumes.
     """
 
     standbys: int = 2
@@ -38,9 +39,9 @@ class FailoverSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
     rebuild_after_s: float = 300.0
     verify_every_s: float = 86_400.0
     history: HistorySpec = HistorySpec()
-    snapshot_every_s: float = DEFAULT_SNAPSHOT_EVERY_S
-    is_strict: bool = False
-    disposable: tuple[str, ...] = ()
+    snapshot_every_s: Annotated[float, Since(5, key="failover.snapshot_every")] = DEFAULT_SNAPSHOT_EVERY_S
+    is_strict: Annotated[bool, Since(6)] = False
+    disposable: Annotated[tuple[str, ...], Since(7)] = ()
 
     def __post_init__(self) -> None:
         # msgspec omits only the default object itself. An equal value from a file or a request would be encoded, and

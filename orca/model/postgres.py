@@ -1,9 +1,11 @@
 """Replicated Postgres: its settings, what each member reports, and how the API shows it."""
 
 import enum
+from typing import Annotated
 
 import msgspec
 
+from orca.model.compatibility.fields import Since
 from orca.model.ids import NodeId, RequestId
 from orca.model.units import WallMs
 
@@ -18,13 +20,13 @@ class Priority(enum.Enum):
 class PostgresSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
     """Runs `standbys` more servers on other nodes. One that is unreachable for `rebuild_after_s` is rebuilt.
 
-    `is_strict` (schema 6) means that the user asked for durability, which then also holds beside a witness.
+    `is_strict` means that the user asked for durability, which then also holds beside a witness.
     """
 
     standbys: int = 2
     prefer: Priority = Priority.DURABILITY
     rebuild_after_s: float = 300.0
-    is_strict: bool = False
+    is_strict: Annotated[bool, Since(6)] = False
 
 
 class PostgresRole(enum.Enum):

@@ -5,11 +5,13 @@ from typing import Annotated, Final
 
 import msgspec
 
+from orca.model.compatibility.fields import Since
 from orca.model.ids import ProjectName
 from orca.model.units import WallMs
 
 LIFETIME_S_MAX: Final = 366 * 86_400
 BUDGET_BYTES_MIN: Final = 16 * 2**20
+BudgetBytes = Annotated[int, msgspec.Meta(ge=BUDGET_BYTES_MIN, le=2**60)]
 
 
 class Allowance(enum.Enum):
@@ -31,7 +33,7 @@ class CopyRequest(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True,
     at_ms: Annotated[WallMs, msgspec.Meta(ge=0, le=2**53)] | None = None
     expires_s: Annotated[float, msgspec.Meta(ge=1, le=LIFETIME_S_MAX)] | None = None
     allows: Annotated[tuple[Allowance, ...], msgspec.Meta(max_length=16)] = ()
-    budget_bytes: Annotated[int, msgspec.Meta(ge=BUDGET_BYTES_MIN, le=2**60)] | None = None
+    budget_bytes: Annotated[BudgetBytes | None, Since(5, key="budget")] = None
 
 
 class CopyView(msgspec.Struct, frozen=True, kw_only=True):

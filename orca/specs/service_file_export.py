@@ -10,6 +10,7 @@ from typing import Any, Final
 
 import msgspec
 
+from orca.model.compatibility.fields import fields_of
 from orca.model.connectivity import network_of
 from orca.model.container_options import BlockIo
 from orca.model.failover import FailoverSpec, HistorySpec
@@ -105,10 +106,9 @@ def inexact_fields(spec: ServiceSpec) -> tuple[str, ...]:
 def _fields(value: msgspec.Struct, *, base: msgspec.Struct | None = None, skip: Sequence[str] = ()) -> Table:
     """Write the fields that differ from those of `base`, or else from their defaults. None is written as `false`."""
     table: Table = {}
-    for field in msgspec.structs.fields(value):
+    for field in fields_of(type(value)):
         name, inner = field.name, getattr(value, field.name)
-        default = field.default_factory() if callable(field.default_factory) else field.default
-        if name not in skip and inner != (default if base is None else getattr(base, name)):
+        if name not in skip and inner != (field.default if base is None else getattr(base, name)):
             key = _KEYS.get(type(value), {}).get(name, name.removesuffix("_s"))
             table[key] = False if inner is None else _with_unit(name, inner)
     return table

@@ -80,7 +80,7 @@ def test_tables_list_exactly_what_a_released_client_rejects(name):
             assert not hidden or kind in {EventKind, RemedyAction} or older_clients.SUBSTITUTES[kind].value in known
         else:
             hidden = set(older_clients.hidden_fields(release, kind))
-            assert hidden == set(kind.__struct_fields__) - known, f"update ADDED_FIELDS for {kind}"
+            assert hidden == set(kind.__struct_fields__) - known, f"annotate the new fields of {kind} with `Since`"
             assert not hidden or kind.__struct_config__.omit_defaults
 
 

@@ -4,9 +4,10 @@ from typing import Annotated, Final
 
 import msgspec
 
+from orca.model.compatibility.fields import Since
 from orca.model.ids import ProjectName
 from orca.model.open_enum import OpenEnum
-from orca.model.preview import BUDGET_BYTES_MIN
+from orca.model.preview import BudgetBytes
 from orca.model.units import WallMs
 from orca.model.updates.setting import (
     DOWNTIME_S_MAX,
@@ -28,9 +29,9 @@ class RehearsalRequest(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=
 
     check: Annotated[tuple[_Page, ...], msgspec.Meta(max_length=PAGES_MAX)] = ()
     downtime_s: Annotated[float, msgspec.Meta(ge=DOWNTIME_S_MIN, le=DOWNTIME_S_MAX)] | None = None
-    exempt: Annotated[tuple[_Exemption, ...], msgspec.Meta(max_length=EXEMPT_MAX)] = ()
-    budget_bytes: Annotated[int, msgspec.Meta(ge=BUDGET_BYTES_MIN, le=2**60)] | None = None
-    allows_outgoing: bool = False
+    exempt: Annotated[tuple[_Exemption, ...], msgspec.Meta(max_length=EXEMPT_MAX), Since(7, key="exempt")] = ()
+    budget_bytes: Annotated[BudgetBytes | None, Since(7, key="budget")] = None
+    allows_outgoing: Annotated[bool, Since(7, key="allow outgoing")] = False
 
 
 class UpdatePhase(OpenEnum):

@@ -1,9 +1,11 @@
 """The `updates` setting of a project."""
 
 import enum
-from typing import Final
+from typing import Annotated, Final
 
 import msgspec
+
+from orca.model.compatibility.fields import Since
 
 DOWNTIME_S_MIN: Final = 10.0
 DOWNTIME_S_MAX: Final = 7_200.0
@@ -25,7 +27,7 @@ class UpdateSetting(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
     """A new image is applied `wait_s` after it was first seen, at the next time of the cron expression `at`.
 
     The pages in `check` must respond as before. Clients may have to wait for `downtime_s`.
-    Since schema 7, the checks leave out the tables and files that match a pattern of `exempt`. The rehearsal's volumes
+    The checks leave out the tables and files that match a pattern of `exempt`. The rehearsal's volumes
     may grow by `budget_bytes`, and it `allows_outgoing` traffic on request.
     """
 
@@ -34,6 +36,6 @@ class UpdateSetting(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
     wait_s: float = 3 * 86_400.0
     check: tuple[str, ...] = ("/",)
     downtime_s: float = 300.0
-    exempt: tuple[str, ...] = ()
-    budget_bytes: int | None = None
-    allows_outgoing: bool = False
+    exempt: Annotated[tuple[str, ...], Since(7, key="exempt")] = ()
+    budget_bytes: Annotated[int | None, Since(7, key="budget")] = None
+    allows_outgoing: Annotated[bool, Since(7, key="allow outgoing")] = False

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from orca.client import NodeAddress, NodeClient
 from orca.commands.mixed_version_deploy import send_specs
-from orca.errors import InvalidRequestError, NotAvailableError, UpgradePendingError
+from orca.errors import InvalidRequestError, NodeUnreachableError, NotAvailableError, UpgradePendingError
 from orca.model.core_api_view import DeployRequest
 from orca.model.options_for_older_nodes import OPTIONS_PENDING, OWNERS_PENDING, PLATFORM_PENDING, STRICTNESS_PENDING
 from orca.model.preview import CopyRequest
@@ -192,3 +192,25 @@ async def test_request_that_is_invalid_for_another_reason_is_sent_once(release):
     with pytest.raises(InvalidRequestError, match="no such lock"):
         await deploy(node, request_with("healthcheck", "container options", builds={"web": ""}))
     assert len(node.posted) == 1
+
+
+async def test_words_of_the_rejection_decide_nothing():
+    node = ReleasedNode("0.3.0")
+    node.rejection_of = lambda name: "no"
+    assert await deploy(node, request_with("platform")) == (request_with(), [PLATFORM_PENDING])
+
+    node = ReleasedNode("0.5.0", lambda request: InvalidRequestError("no lock is named 'unknown field'"))
+    with pytest.raises(InvalidRequestError, match="no lock"):
+        await deploy(node, request_with("platform"))
+    assert len(node.posted) == 1
+
+
+async def test_rejection_is_raised_if_the_node_goes_away_before_it_lists_its_fields():
+    class VanishingNode(ReleasedNode):
+        async def _call(self, method, *arguments, **options):
+            if method == "GET":
+                raise NodeUnreachableError("gone")
+            return await super()._call(method, *arguments, **options)
+
+    with pytest.raises(InvalidRequestError, match="unknown field `architecture`"):
+        await deploy(VanishingNode("0.3.0"), request_with("platform"))

@@ -54,7 +54,9 @@ def samples(kind):
     """Yield values of a type, labeled. Those of a struct set one field each, so that every field is covered."""
     kind = getattr(kind, "__supertype__", kind)
     origin, arguments = typing.get_origin(kind), typing.get_args(kind)
-    if origin in {typing.Union, types.UnionType}:
+    if origin is typing.Annotated:
+        yield from samples(arguments[0])
+    elif origin in {typing.Union, types.UnionType}:
         for one in arguments:
             yield from [("None", None)] if one is type(None) else samples(one)
     elif origin is tuple:

@@ -1,0 +1,50 @@
+"""Declare the schema that added a field, and find the fields that a value sets."""
+
+from collections.abc import Iterator
+from functools import cache
+from typing import Any, NamedTuple
+
+import msgspec
+
+
+class Since(NamedTuple):
+    """The schema that added a field. `key` is the name that users know it by, for the error of an older node."""
+
+    schema: int
+    key: str = ""
+
+
+class Field(NamedTuple):
+    """A field of the struct `owner`. One that declares no schema has been there as long as its struct."""
+
+    owner: str
+    name: str
+    default: Any
+    since: Since
+
+
+@cache
+def fields_of(kind: type[msgspec.Struct]) -> tuple[Field, ...]:
+    """Return the fields of `kind` in their order. It is cached, because msgspec evaluates the annotations each time."""
+    fields = []
+    for field in msgspec.structs.fields(kind):
+        default = field.default_factory() if callable(field.default_factory) else field.default
+        annotations = getattr(field.type, "__metadata__", ())
+        since = next((annotation for annotation in annotations if isinstance(annotation, Since)), Since(1))
+        fields.append(Field(kind.__name__, field.name, default, since))
+    return tuple(fields)
+
+
+def used_fields(value: object) -> Iterator[Field]:
+    """Yield every field within `value` that differs from its default, in the order in which a decoder meets them."""
+    if isinstance(value, msgspec.Struct):
+        for field in fields_of(type(value)):
+            content = getattr(value, field.name)
+            if content != field.default:
+                yield field
+                yield from used_fields(content)
+    elif isinstance(value, dict):
+        yield from used_fields(tuple(value.values()))
+    elif isinstance(value, tuple):
+        for item in value:
+            yield from used_fields(item)
