@@ -5,12 +5,19 @@ rollbacks, deploy jobs and scheduled runs, which copy specs, need to know nothin
 
 Equal values in a project have equal ciphertexts, because the nonce is a keyed hash of the value. Specs can still be
 compared by value. A ciphertext is bound to its project.
+
+Previews, rehearsals and automatic updates deploy stored specs again, and get them from `reveal_for_deploy`:
+
+1. The specs are decrypted first, because a ciphertext of one project is useless in another, and a deploy rejects it.
+2. The deploy lists every value that was decrypted. A node recognizes only some credentials by itself, and the others
+   were declared by the user's files. Unless they are listed again, a preview would store them as plain text.
+3. The result has credentials in plain text. It goes only to the node's own deploy or plan, never into a response.
 """
 
 import base64
 import contextlib
 import hmac
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple
 
 from consensus.state.cluster import ClusterState
@@ -20,7 +27,9 @@ from node.cluster.pki.envelope_encryption import NONCE_BYTES, decrypt_content, e
 from node.cluster.secrets.credential_keys import CredentialKeys
 from node.core.credential_masking import CIPHERTEXT, KnownValues, ciphertexts_in
 from orca.errors import NotAvailableError
+from orca.model.core_api_view import DeployRequest
 from orca.model.ids import ProjectName, ServiceId, split_service_id
+from orca.model.image_pin import without_pin
 from orca.model.spec import ServiceSpec
 from orca.model.spec_texts import replace_texts
 
@@ -84,11 +93,18 @@ class SpecCredentials:
         await self.load_keys((text,))
         return self.decrypt(project, text)
 
-    def values_in(self, project: ProjectName, specs: Iterable[ServiceSpec]) -> tuple[str, ...]:
-        """Return the credentials in stored `specs`. Raises NotAvailableError without their keys.
+    async def reveal_for_deploy(self, project: ProjectName, stored: Sequence[ServiceSpec]) -> DeployRequest:
+        """Return a deploy of the `stored` specs of `project` as their author wrote them. Raises NotAvailableError."""
+        specs = []
+        for spec in stored:
+            written = without_pin(spec.as_written())
+            specs.append(await self.reveal(written))
 
-        A deploy of revealed specs must list them, or one that only the user's files declared is stored as plain text.
-        """
+        # `keep_images` marks an edit, which resolves no tag again and approves no destination.
+        return DeployRequest(specs=tuple(specs), credentials=self._values_in(project, stored), keep_images=True)
+
+    def _values_in(self, project: ProjectName, specs: Iterable[ServiceSpec]) -> tuple[str, ...]:
+        """Return the credentials in stored `specs`. Raises NotAvailableError without their keys."""
         return tuple(self.decrypt(project, text) for text in ciphertexts_in(specs))
 
     def known(self, project: ProjectName) -> KnownValues:
@@ -100,7 +116,7 @@ class SpecCredentials:
         if cached is not None and (cached.specs == specs or not specs):  # the logs of a removed project remain
             values = cached.values
         else:
-            values = KnownValues(specs, self.values_in(project, specs))
+            values = KnownValues(specs, self._values_in(project, specs))
         if specs or cached:
             self._known[project] = _Cached(state.plan_revision, specs, values)
         return values

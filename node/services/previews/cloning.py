@@ -19,7 +19,6 @@ from orca.backup_times import format_time
 from orca.errors import ConflictError, NotAvailableError, NotFoundError
 from orca.model.core_api_view import DeployRequest
 from orca.model.ids import DEFAULT_PROJECT, ProjectName, SecretId
-from orca.model.image_pin import without_pin
 from orca.model.preview import Allowance, CopyRequest
 from orca.model.project_view import PreviewRequest
 from orca.model.secrets import secret_id
@@ -57,21 +56,20 @@ class ProjectCloner:
             raise ConflictError(f"the project {request.name} already exists", hint="choose another name")
 
         domains = {route.domain for record in records for route in record.spec.routes if route.domain}
-        specs = []
+        renamed_specs = []
         variables: set[str] = set()
         for spec in stored:
             # Credentials are still encrypted here, so none of them is altered.
-            written = without_pin(spec.as_written())
-            renamed = renamed_variables(written, domains, request.name)
+            renamed = renamed_variables(spec, domains, request.name)
             variables.update(renamed)
-            revealed = await self.credentials.reveal(replace(written, env={**written.env, **renamed}))
-            specs.append(replace(revealed, project=request.name))
-        deploy = DeployRequest(
-            specs=tuple(specs),
+            renamed_specs.append(replace(spec, env=spec.env | renamed))
+
+        revealed = await self.credentials.reveal_for_deploy(source, renamed_specs)
+        deploy = replace(
+            revealed,
+            specs=tuple(replace(spec, project=request.name) for spec in revealed.specs),
             request_id=request.request_id,
             note=f"preview of {source}",
-            keep_images=True,
-            credentials=self.credentials.values_in(source, stored),
             copy=CopyRequest(source=source, at_ms=request.at_ms, expires_s=request.expires_s, allows=request.allows),
         )
 

@@ -13,7 +13,7 @@ from node.cluster.secrets import Secrets
 from node.services.updates.obstacles import outside_databases
 from node.workloads.images.deploy_pinning import Deployer
 from orca.errors import InvalidRequestError
-from orca.model.core_api_view import ChangeReply, DeployRequest
+from orca.model.core_api_view import ChangeReply
 from orca.model.ids import BlobDigest, service_id
 from orca.model.image_pin import pin_of
 from orca.model.ingress import IngressSpec
@@ -39,12 +39,11 @@ class Rehearsal:
         """Give the preview the services, images and secrets that the project has in `state`. Raises OrcaError."""
         records = services_of(state, update.project)
         stored = [record.spec for record in records]
-        credentials = self.secrets.credentials
+        revealed = await self.secrets.credentials.reveal_for_deploy(update.project, stored)
 
         specs = []
         secrets = {}
-        for record in records:
-            spec = await credentials.reveal(record.spec)
+        for record, spec in zip(records, revealed.specs, strict=True):
             values = self.secrets.values.of_revision(record.current, state)
 
             # An address within a credential is visible only here.
@@ -63,14 +62,13 @@ class Rehearsal:
             allows=(Allowance.OUTGOING,) if update.allows_outgoing else (),
             budget_bytes=update.budget_bytes,
         )
-        request = DeployRequest(
+        request = replace(
+            revealed,
             specs=tuple(specs),
             prune=True,
             note=f"rehearsal for {update.project}",
-            keep_images=True,
             secrets=secrets,
             has_secret_values=True,
-            credentials=credentials.values_in(update.project, stored),
             # The second deploy names no source, so that it fails if the preview has gone meanwhile.
             copy=new_copy if update.phase is UpdatePhase.CONTROL else CopyRequest(),
         )

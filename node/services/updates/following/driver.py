@@ -6,6 +6,7 @@ from typing import Final
 
 import structlog
 import trio
+from msgspec.structs import replace
 
 from consensus.scheduler.context import SchedulingContext
 from consensus.state.commands.following import RecordTags
@@ -25,9 +26,9 @@ from node.services.updates.following.views import LAPSED
 from node.services.updates.obstacles import passing_obstacle
 from node.workloads.images.deploy_pinning import Deployer
 from orca.errors import ConflictError, ForbiddenError, OrcaError
-from orca.model.core_api_view import ChangeReply, DeployRequest
+from orca.model.core_api_view import ChangeReply
 from orca.model.ids import ProjectName, RequestId
-from orca.model.image_pin import pin_of, without_pin
+from orca.model.image_pin import pin_of
 from orca.model.roles_and_ca_states import ApiRole
 from orca.model.units import WallMs
 from orca.model.updates.progress import RehearsalRequest
@@ -110,22 +111,13 @@ class Follower:
 
         # The other services are a part of the deploy, because they may have to restart with a dependency.
         stored = [record.spec for record in services_of(state, project) if not record.is_stopped]
-        specs = []
-        pins = {}
-        for spec in stored:
-            written = await self.credentials.reveal(without_pin(spec.as_written()))
-            check_confined(caller, written)
-            specs.append(written)
-            pins[spec.id] = images[spec.id].pin if spec.id in images else pin_of(spec)
+        revealed = await self.credentials.reveal_for_deploy(project, stored)
+        for spec in revealed.specs:
+            check_confined(caller, spec)
 
-        request = DeployRequest(
-            specs=tuple(specs),
-            request_id=request_id,
-            ticket=ticket,
-            note="new images",
-            keep_images=True,  # marks an edit, which approves no destination
-            credentials=self.credentials.values_in(project, stored),
-            rehearsal=RehearsalRequest(),
+        request = replace(
+            revealed, request_id=request_id, ticket=ticket, note="new images", rehearsal=RehearsalRequest()
         )
+        pins = {spec.id: images[spec.id].pin if spec.id in images else pin_of(spec) for spec in stored}
         deployer = Deployer(caller.visible_projects, pins=pins)
         return await self.deploy(request, by=caller.author, deployer=deployer)

@@ -10,6 +10,7 @@ from consensus.state.commands import PutServices, SpecEntry
 from consensus.state.commands.volume_transfers import ReportCleanup
 from consensus.state.update_queries import is_shut
 from node.app_data.restores.sources import SourceFinder
+from node.cluster.secrets.spec_credentials import SpecCredentials
 from node.core.proposer import Proposer
 from node.core.wakeup import Wakeup
 from node.ingress.setup import SHUT_S
@@ -33,12 +34,8 @@ async def _nothing(*_arguments):
     """Stand for work that this project does not need: it has no files, ports or images to check."""
 
 
-async def _unchanged(spec):
-    return spec
-
-
 _NO_SECRETS = SimpleNamespace(
-    credentials=SimpleNamespace(reveal=_unchanged, values_in=lambda *_: {}),
+    credentials=SpecCredentials(lambda: None, SimpleNamespace(load=_nothing)),
     values=SimpleNamespace(of_revision=lambda *_: {}),
 )
 
