@@ -14,8 +14,8 @@ from pathlib import Path
 import pytest
 
 from orca.weights.model_paths import find_model
-from simulations.bench.browser import why_no_browser
 from tests.support import failure_logs, lengths
+from tests.support.browser import why_no_browser
 from tests.support.docker_compose import why_no_compose
 from tests.support.images import engine_answers, ensure_image, why_no_docker
 from tests.support.llama_model import INSTALLED_MODEL, why_no_model

@@ -9,72 +9,45 @@ from typing import Final
 
 from simulations.bench import (
     cause_ranking_accuracy,
-    cli_startup_time,
     compose_plan_time,
     consensus,
     container_recovery_time,
-    dashboard,
-    deploy,
-    descriptor_growth,
     gossip,
     idle_resource_usage,
-    join,
     language_model_cost,
     leader_failover,
     log_archive,
-    mesh,
-    metrics_scrape_cost,
-    notifications,
-    partition,
     proxy,
-    scheduler_throughput,
-    shell_completion_latency,
-    timeseries,
     wasm,
 )
 from simulations.bench.report import Measurement, print_progress, show
 
 BENCHES: Final[dict[str, Callable[[], list[Measurement]]]] = {
     "causes": cause_ranking_accuracy.main,
-    "dashboard": dashboard.main,
-    "deploy": deploy.main,
-    "descriptors": descriptor_growth.main,
     "failover": leader_failover.main,
-    "figures": timeseries.main,
     "heal": container_recovery_time.main,
     "idle": idle_resource_usage.main,
-    "cli": cli_startup_time.main,
     "consensus": consensus.main,
     "logs": log_archive.main,
-    "mesh": mesh.main,
-    "join": join.main,
-    "metrics": metrics_scrape_cost.main,
     "model": language_model_cost.main,
-    "notices": notifications.main,
     "gossip": gossip.main,
-    "partition": partition.main,
     "plan": compose_plan_time.main,
     "proxy": proxy.main,
-    "schedule": scheduler_throughput.main,
-    "shell": shell_completion_latency.main,
     "wasm": wasm.measure,
 }
 
 IN_CHECKOUT: Final = (
+    "deploy",
     "network",
     "postgres",
     "restore",
-    "rollouts",
     "size",
     "smuggling",
-    "swarm",
     "takeover",
     "volumes",
     "wal_archive",
 )
 """Programs in `system/`, which needs the test hosts and is not packaged. Each prints its own table."""
-PARTS: Final = {"join"}
-"""Benchmarks that run as part of another one, but can also run alone."""
 
 
 def main() -> int:
@@ -83,10 +56,10 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("names", nargs="*", metavar="NAME", help=", ".join(known))
     parser.add_argument(
-        "--only", action="append", default=[], help="run only this part of `size`, `swarm` or `postgres`"
+        "--only", action="append", default=[], help="run only this part of `size`, `deploy` or `postgres`"
     )
     given = parser.parse_args()
-    names = given.names or (["swarm"] if given.only else [name for name in known if name not in PARTS])
+    names = given.names or (["deploy"] if given.only else list(known))
     unknown = [name for name in names if name not in known]
     if unknown:
         print_progress(f"unknown benchmark {', '.join(unknown)}: choose from {', '.join(known)}")
@@ -99,7 +72,7 @@ def main() -> int:
             lines += BENCHES[name]()
         else:
             failed |= not _run_in_checkout(
-                name, [f"--only={part}" for part in given.only if name in {"size", "swarm", "postgres"}]
+                name, [f"--only={part}" for part in given.only if name in {"size", "deploy", "postgres"}]
             )
     if not set(names) <= set(IN_CHECKOUT):
         show(lines)

@@ -106,8 +106,7 @@ class Worker:
 class Orca:
     """Three Orca voters."""
 
-    def __init__(self, folder: Path, *, kept: int = KEPT, module: str = MEMBER) -> None:
-        self._module = module
+    def __init__(self, folder: Path, *, kept: int = KEPT) -> None:
         self._ports = {f"n{number}": free_port() for number in range(1, VOTERS + 1)}
         self._client_ports = {name: free_port() for name in self._ports}
         self._folder = folder
@@ -123,7 +122,7 @@ class Orca:
     def start(self, name: str) -> Worker:
         """Start a member and wait until it listens."""
         peers = [f"{peer}={port}" for peer, port in self._ports.items()]
-        words = (self._module, name, self._folder / name, self._client_ports[name], self._kept, *peers)
+        words = (MEMBER, name, self._folder / name, self._client_ports[name], self._kept, *peers)
         worker = self.workers[name] = Worker(tuple(map(str, words)))
         worker.read_response()
         return worker

@@ -13,7 +13,7 @@ import random
 import secrets
 import sys
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
@@ -92,14 +92,7 @@ class NullListener:
 class Member:
     """A voter and its client listener."""
 
-    def __init__(
-        self,
-        name: str,
-        folder: Path,
-        ports: dict[str, int],
-        kept: int,
-        observed: Callable[[], ObservedState] = ObservedState,
-    ) -> None:
+    def __init__(self, name: str, folder: Path, ports: dict[str, int], kept: int) -> None:
         self.node = NodeId(name)
         self._ports = ports
         self._clock = SystemClock()
@@ -117,7 +110,7 @@ class Member:
             self._clock,
             write=store.save,
             load=store.load,
-            beliefs=observed,
+            beliefs=ObservedState,
             listener=NullListener(),
             transport=transport,
         )
@@ -217,21 +210,16 @@ def _check(ends: Sequence[Outcome | OrcaError]) -> None:
         assert not end.error, end.message
 
 
-def serve(make: Callable[..., Member]) -> None:
-    """Build a member with `make` from the command line arguments, and run it."""
+def main() -> None:
+    """Build a member from the command line arguments, and run it."""
     structlog.configure(
         logger_factory=structlog.PrintLoggerFactory(sys.stderr),
         wrapper_class=structlog.make_filtering_bound_logger(logging.WARNING),
     )
     name, folder, door, kept, *peers = sys.argv[1:]
     ports = {peer: int(port) for peer, _, port in (one.partition("=") for one in peers)}
-    member = make(name, Path(folder), ports, int(kept))
+    member = Member(name, Path(folder), ports, int(kept))
     trio.run(member.run, int(door))
-
-
-def main() -> None:
-    """Run a member."""
-    serve(Member)
 
 
 if __name__ == "__main__":

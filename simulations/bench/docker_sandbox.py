@@ -175,15 +175,6 @@ def until(look: Callable[[], T | None], what: str, *, timeout_s: float = 120.0, 
         time.sleep(pause_s)
 
 
-def accepts(host: str, port: int) -> bool:
-    """Return whether a TCP connection succeeds."""
-    try:
-        socket.create_connection((host, port), timeout=1).close()
-    except OSError:
-        return False
-    return True
-
-
 def fetch_body(host: str, port: int, path: str = "/", headers: Sequence[tuple[str, str]] = ()) -> str | None:
     """Send a GET on a new connection. Return the body if the status is 200, otherwise None."""
     connection = http.client.HTTPConnection(host, port, timeout=5)

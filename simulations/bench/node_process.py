@@ -14,8 +14,7 @@ from typing import Any
 import msgspec
 
 from orca.model.core_api_view import DeployRequest
-from orca.model.ids import ServiceName
-from orca.model.spec import ContainerImage, PullPolicy, RouteSpec, ServiceSpec
+from orca.model.spec import RouteSpec, ServiceSpec
 from simulations.bench.docker_sandbox import ROOT, fetch_body, until
 
 
@@ -60,12 +59,6 @@ class NodeProcess:
         """Remove a service and wait until no allocation is left."""
         self.call("DELETE", f"/v1/services/default/{name}")
         until(lambda: not self.call("GET", "/v1/allocations")["allocations"], f"{name} is removed", pause_s=0.1)
-
-
-def idle_spec(number: int) -> ServiceSpec:
-    """Build a service with zero replicas."""
-    image = ContainerImage(image="none:1", pull=PullPolicy.NEVER)
-    return ServiceSpec(name=ServiceName(f"service-{number}"), source=image, replicas=0)
 
 
 def domain_of(name: str) -> str:

@@ -11,7 +11,7 @@ import subprocess
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
-from simulations.bench.browser import running_browser
+from tests.support.browser import running_browser
 from tests.support.hosts.host import WAIT_S
 from tests.support.hosts.network import entered
 from tests.support.knot import ZONE

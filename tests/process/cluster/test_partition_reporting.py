@@ -11,7 +11,7 @@ CONFIG = "[cluster]\nvoters = 3\nvoter_replace_after_s = 60\n"
 
 
 def test_both_sides_of_a_partition_report_staleness_and_reconverge() -> None:
-    """Split six nodes in half. `python -m simulations.bench partition` shows the same interactively."""
+    """Split six nodes in half."""
     with firewall(6) as wall, running_cluster(6, config=CONFIG, hosts=wall.hosts) as cluster:
         here, there = cluster.nodes[:3], cluster.nodes[3:]
         wait_seen(cluster.nodes, alive=cluster.nodes)

@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from simulations.bench.browser import running_browser
 from tests.support.apps.sites import PASSWORD_MARK, Comments
 from tests.support.apps.updates import push_isso
+from tests.support.browser import running_browser
 from tests.support.hosts.cluster import running_cluster, wait_for
 from tests.support.hosts.engines import current_docker
 from tests.support.hosts.network import entered

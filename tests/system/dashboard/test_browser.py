@@ -22,9 +22,9 @@ from node.app_data.pool.prerequisites import missing_prerequisite
 from node.app_data.replication.shipping import HISTORY_CHECK_S
 from orca.client import discover_node, open_client
 from orca.repl.cluster_cache import fetch_state
-from simulations.bench.browser import running_browser
 from tests.process.node.alerts.summaries.endpoint import answering
 from tests.process.node.runtime.wasm.guests import exiting
+from tests.support.browser import running_browser
 from tests.support.http_client import fetch
 from tests.support.images import docker, ensure_image, remove_by_label
 from tests.support.local_cluster import Cluster, Peer

@@ -4,8 +4,8 @@ import json
 
 import pytest
 
-from simulations.bench.browser import running_browser
 from tests.process.node.runtime.wasm.guests import HEAD, answer
+from tests.support.browser import running_browser
 from tests.support.daemon import running_node
 from tests.support.http_client import fetch
 from tests.support.oidc.provider import running_provider, sign_in_browser

@@ -13,7 +13,6 @@ from ipaddress import ip_address
 import pytest
 
 from node.services.updates.limits import IDLE_S_MIN
-from simulations.bench.browser import running_browser
 from tests.support.apps.failover import set_failover
 from tests.support.apps.images import push_app_image
 from tests.support.apps.sites import Comments
@@ -28,6 +27,7 @@ from tests.support.apps.updates import (
     wait_for_end,
     wait_for_no_preview,
 )
+from tests.support.browser import running_browser
 from tests.support.hosts.cluster import running_cluster, wait_for
 from tests.support.hosts.engines import current_docker
 from tests.support.hosts.network import entered

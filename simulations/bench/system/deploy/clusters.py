@@ -1,4 +1,4 @@
-"""Orca and Docker Swarm clusters behind one interface, for `simulations.bench.system.swarm`.
+"""Orca and Docker Swarm clusters behind one interface.
 
 Both run the same container, command and limits, with three managers or voters, in their cheapest setup. For Swarm that
 means no overlay network and ports published in host mode. Orca's clients use the nodes' proxies. Host mode has no

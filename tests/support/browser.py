@@ -1,4 +1,4 @@
-"""Start headless Chromium for the dashboard's benchmark and tests."""
+"""Start headless Chromium for the dashboard's tests."""
 
 import os
 import shutil

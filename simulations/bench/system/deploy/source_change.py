@@ -7,8 +7,16 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Final
 
 from simulations.bench.docker_sandbox import fetch_body, until
-from simulations.bench.system.swarm import HOSTS, SETTLE_S, TIMEOUT_S, Results, Users, client_load, count_failures
-from simulations.bench.system.swarm_clusters import PORT
+from simulations.bench.system.deploy.clusters import PORT, Cluster
+from simulations.bench.system.deploy.parts import (
+    HOSTS,
+    SETTLE_S,
+    TIMEOUT_S,
+    Results,
+    Users,
+    client_load,
+    count_failures,
+)
 from tests.support.hosts.docker_release import current_docker_directory
 from tests.support.hosts.host import HOME, Host
 from tests.support.images import WEB_IMAGE
@@ -59,18 +67,21 @@ class Project:
         return {CHANGE: serves_since - began, COMMAND: time.monotonic() - began}
 
 
-def use_engines_buildx(host: Host) -> None:
+def _use_engines_buildx(host: Host) -> None:
     """Give both contenders the buildx of the engine's release. Compose needs 0.17 or later."""
     plugin = f"{HOME}/.docker/cli-plugins/docker-buildx"
     host.run("mount", "--bind", str(current_docker_directory() / "bin/docker-buildx"), plugin).good()
 
 
-def on_orca(hosts: Sequence[Host]) -> Project:
-    """Deploy one replica for each host, behind the ingress."""
+def on_orca(_cluster: Cluster, hosts: Sequence[Host], users: Users) -> Results:
+    """Change a project with one replica for each host, behind the ingress."""
+    _use_engines_buildx(hosts[0])
     settings = f"    expose: [{PORT}]\n    deploy: {{replicas: {HOSTS}}}\n    labels: {{orca.path: /}}\n"
-    return Project(hosts, ("orca", "deploy"), settings, 80)
+    return Project(hosts, ("orca", "deploy"), settings, 80).change(users)
 
 
-def on_compose(host: Host) -> Project:
-    """Start one container with a published port."""
-    return Project([host], ("docker", "compose", "up", "--build", "--detach"), f'    ports: ["{PORT}:{PORT}"]\n', PORT)
+def on_compose(hosts: Sequence[Host], users: Users) -> Results:
+    """Change one container with a published port, on the first host."""
+    _use_engines_buildx(hosts[0])
+    command = ("docker", "compose", "up", "--build", "--detach")
+    return Project(hosts[:1], command, f'    ports: ["{PORT}:{PORT}"]\n', PORT).change(users)
