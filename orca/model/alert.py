@@ -2,9 +2,11 @@
 
 import enum
 from collections.abc import Collection
+from typing import Annotated
 
 import msgspec
 
+from orca.model.compatibility.fields import Since
 from orca.model.core_api_view import NodeSilence, Observation
 from orca.model.event import Severity
 from orca.model.ids import (
@@ -151,7 +153,7 @@ class PossibleCause(msgspec.Struct, frozen=True, kw_only=True):
     because: str
     command: str
     kind: CauseKind = CauseKind.OTHER
-    fix: CauseFix | None = None
+    fix: Annotated[CauseFix | None, Since(7)] = None
 
     def fixed_by(self, fix: CauseFix) -> "PossibleCause":
         """Return the same cause with the command of `fix`."""
