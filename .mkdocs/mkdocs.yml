@@ -82,6 +82,7 @@ nav:
       - backups-reference.md
       - ingress-reference.md
       - networking-reference.md
+      - alerts-reference.md
       - other-data-tools.md
       - container-engines.md
       - egress.md

@@ -166,10 +166,10 @@ def test_compose_page_lists_every_key_with_its_handling(heading, supported, igno
 
 
 def test_alerts_page_lists_every_rule():
-    listed = {name for row in table_rows("alerts.md", "Built-in rules") for name in code_spans(row[0])}
+    listed = {name for row in table_rows("alerts-reference.md", "Built-in rules") for name in code_spans(row[0])}
     assert listed == {rule.value for rule in AlertRule}
 
 
 def test_alerts_page_lists_every_metric():
-    rows = [row for row in table_rows("alerts.md", "Custom rules") if row[0] in ("Replica", "Service", "Node")]
+    rows = [row for row in table_rows("alerts-reference.md", "Custom rules") if row[0] in ("Replica", "Service", "Node")]
     assert {name for row in rows for name in code_spans(row[1])} == set(METRICS)
