@@ -66,8 +66,8 @@ class SummarySection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_f
     timeout_s: float = 60.0
     """Response timeout, at most 300. Large models are slow without a GPU; the standard alert text does not wait."""
 
-    notify: bool | None = None
-    """Send the summary in a follow-up to each notification. Default: only to channels added with 0.6 or later."""
+    notify: bool = False
+    """Send the summary in a follow-up to each notification. Off, because a small model's summary is often wrong."""
 
     def __post_init__(self) -> None:
         if self.url and not self.url.startswith(("http://", "https://")):

@@ -527,10 +527,7 @@ class SilenceRecord(Record, frozen=True, kw_only=True):
 
 
 class ChannelRecord(Record, frozen=True, kw_only=True):
-    """A notification channel for alerts of at least `severity`. Its URL is the value of `secret`.
-
-    With `gets_summaries`, a model's summary follows each notification. An upgrade does not start that unasked.
-    """
+    """A notification channel for alerts of at least `severity`. Its URL is the value of `secret`."""
 
     name: ChannelName
     secret: SecretId
@@ -538,7 +535,6 @@ class ChannelRecord(Record, frozen=True, kw_only=True):
     created_at_ms: WallMs
     created_by: str
     project: ProjectName | None = None
-    gets_summaries: bool = False
 
 
 class NotificationState(Record, frozen=True, kw_only=True):

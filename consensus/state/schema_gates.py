@@ -67,7 +67,6 @@ class SchemaGate:
     WITNESSES: Final = 6  # a node may be a witness, and a spec may insist on a second copy beside one
     UPDATES: Final = 6  # every ingress makes the clients of a project wait during its update
 
-    CHANNEL_SUMMARIES: Final = 7  # a new channel gets the summaries that a model writes
     PROJECT_VARIABLES: Final = 7  # a revision pins the variables that its project had stored
     DIRECTORY_SEEDS: Final = 7  # every node can fill a new directory, and a volume records what it started with
     WEBHOOK_SOURCES: Final = 7  # a webhook records the outcome of its last deploy, and may poll or name a directory

@@ -42,8 +42,7 @@ class NodeAdapter:
     secrets: SecretValues
     recorder: Record
     has_leader: Callable[[], bool]
-    sends_summaries: bool | None
-    """None leaves it to each channel."""
+    sends_summaries: bool
     announcements: Callable[[], Iterable[Announcement]]
 
     def open_feed(self) -> EventFeed:
@@ -93,9 +92,8 @@ class NodeAdapter:
         return self._sendable(await self.details.queries.diagnoser.diagnose(situation))
 
     async def examine(self, alert: str, channel: ChannelRecord) -> AlertView | None:
-        """Return the alert once the model has written its summary, or None if `channel` gets no summaries."""
-        is_wanted = channel.gets_summaries if self.sends_summaries is None else self.sends_summaries
-        if not (is_wanted and self.details.queries.summarizer.model):
+        """Return the alert once the model has written its summary, or None if no summaries are sent."""
+        if not (self.sends_summaries and self.details.queries.summarizer.model):
             return None
         viewer = msgspec.structs.replace(INTERNAL_VIEWER, projects=(channel.project,) if channel.project else ())
         reply = await self.details.causes(viewer, AlertCausesQuery(alert=alert, prose=True))

@@ -8,7 +8,7 @@ working replica before its replacement is healthy:
   that leaves the service its data and the protection of it.
 - Double the memory limit, if replicas reach it.
 - Add 50% more replicas, if they reach their CPU limit or fill their request queue.
-- Replace the replicas, if they hang, have used up their files or processes, or have stopped working.
+- Replace the replicas, if they hang or are stuck, have used up their files or processes, or have stopped working.
 
 A remedy needs an operator unless the evidence confirms it, and it changes the service that both fails and is at fault.
 """
@@ -24,6 +24,7 @@ from orca.model.core_api_view import ServiceView
 from orca.model.event import Severity
 from orca.model.ids import ServiceId, SpecRevision, display_name
 from orca.model.incident_evidence import ChangeSupport
+from orca.model.references.mentions import outside_hosts
 from orca.model.remedy import CauseFix, Remedy, RemedyAction
 from orca.model.rollout_settings import DeployStrategy
 from orca.model.spec import ServiceSpec
@@ -72,7 +73,7 @@ def remedies_of(
         found.append(_rollback(alert, service, completed))
         if is_at_fault:
             found += [_raise_memory(alert, service, spec), _scale(alert, service, spec)]
-        found.append(_restart(alert, service, is_at_fault=is_at_fault))
+        found.append(_restart(alert, service, spec, is_at_fault=is_at_fault))
 
     # Someone stopped or deployed any other service on purpose, and it has no alert of its own.
     blamed = alert.blamed_change
@@ -195,7 +196,7 @@ def _scale(alert: AlertView, service: ServiceView, spec: ServiceSpec) -> Remedy 
     )
 
 
-def _restart(alert: AlertView, service: ServiceView, *, is_at_fault: bool) -> Remedy | None:
+def _restart(alert: AlertView, service: ServiceView, spec: ServiceSpec, *, is_at_fault: bool) -> Remedy | None:
     text = f"replace all replicas of {display_name(service.id)}"
     because = "their work has stopped, and they do not resume it on their own"
     offer = Remedy(action=RemedyAction.RESTART, service=service.id, text=text, because=because, needs_operator=True)
@@ -203,6 +204,9 @@ def _restart(alert: AlertView, service: ServiceView, *, is_at_fault: bool) -> Re
         return offer
     if service.id != alert.service or service.is_job:
         return None
+    if is_at_fault and _may_be_stuck(alert, spec):
+        because = "every request fails; this helps only if they hold on to something broken, such as a connection"
+        return replace(offer, because=because)
     if not _has_rule(alert, _RULES[RemedyAction.RESTART]) or alert.rule in _RESTARTING_RULES:
         return None
 
@@ -219,6 +223,16 @@ def _restart(alert: AlertView, service: ServiceView, *, is_at_fault: bool) -> Re
     # A thread that has ended stays dead, even after the cause of its error has gone.
     is_shut_down = alert.rule is AlertRule.SERVER_EXITED and _kind(alert) is CauseKind.OTHER
     return offer if is_shut_down or _has_rule(alert, {AlertRule.WORK_STALLED}) else None
+
+
+def _may_be_stuck(alert: AlertView, spec: ServiceSpec) -> bool:
+    """Return whether every request fails, although no change, dependency or outside server is suspect."""
+    if alert.rule is not AlertRule.ERROR_SURGE or alert.impact is None or alert.impact.failed_share != 1:
+        return False
+    # A restart empties a tmpfs, and would find the same data in a volume.
+    if _fix(alert) is not None or alert.blamed_change is not None or spec.mounts or outside_hosts(spec, ()):
+        return False
+    return _kind(alert) in {CauseKind.OTHER, CauseKind.APPLICATION_ERROR, CauseKind.DEPENDENCY_UNREACHABLE}
 
 
 def _may_hang(alert: AlertView) -> bool:

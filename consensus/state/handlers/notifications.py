@@ -92,7 +92,6 @@ def _put(state: ClusterState, command: PutChannel) -> None:
         project=command.project,
         created_at_ms=command.at_ms if known is None else known.created_at_ms,
         created_by=command.actor if known is None else known.created_by,
-        gets_summaries=state.schema >= SchemaGate.CHANNEL_SUMMARIES if known is None else known.gets_summaries,
     )
 
 

@@ -7,6 +7,7 @@ from typing import Final, NamedTuple
 from node.alerts.ask.fact_types import Facts
 from node.core.redaction import QUOTE_CHARACTERS_MAX, quotable
 from orca.model.alert import AlertRule, AlertView, EvidenceKind
+from orca.model.allocation import Phase
 from orca.model.ask_view import Citation, CitationKind, Statement
 from orca.model.event import EventKind, NodeEvent
 from orca.model.timeseries import SeriesPoint, SeriesView
@@ -165,7 +166,12 @@ def worst(series: Iterable[SeriesView], *, is_low: bool = False) -> tuple[Series
 
 
 def is_current(facts: Facts, series: SeriesView) -> bool:
-    """Return whether `series` has recent points. Series of removed replicas are kept for days."""
+    """Return whether `series` describes the present. That of a replica outlasts its process by days."""
+    if series.service is not None and series.allocation is not None:
+        service = facts.service(series.service)
+        replicas = () if service is None else service.allocations
+        if not any(replica.id == series.allocation and replica.phase is Phase.RUNNING for replica in replicas):
+            return False
     return series.points[-1].at_s * 1000 >= facts.now_ms - CURRENT_MS
 
 

@@ -46,6 +46,7 @@ SKEW_MS: Final = 2_000
 _UNEXPLAINED: Final = frozenset({CauseKind.OTHER, CauseKind.APPLICATION_ERROR, CauseKind.INVALID_CONFIG})
 """A program that reads unexpected data fails in these ways too."""
 _OF_DATA: Final = frozenset({CauseKind.CORRUPT_DATA, CauseKind.DISK_FULL, CauseKind.LOCKED})
+_OF_FILES: Final = frozenset({CauseKind.MISSING_FILE, CauseKind.PERMISSION_DENIED})
 _OF_ACCESS: Final = frozenset({CauseKind.AUTHENTICATION, CauseKind.CERTIFICATE, CauseKind.PERMISSION_DENIED})
 _OF_SURROUNDINGS: Final = _OF_DATA | _OF_ACCESS | CONNECTION_ERRORS
 """Causes that an earlier version of the program would usually run into as well."""
@@ -164,8 +165,12 @@ class _ChangeCheck:
             if server in changed.dependencies:
                 return display_name(server)
 
-        mounted = {volume.id for volume in volumes_of(root.spec, 0)}
-        return next((f"volume {volume.id}" for volume in written_volumes(changed.spec) if volume.id in mounted), "")
+        return next((f"volume {volume}" for volume in self._volumes_written_by(changed)), "")
+
+    def _volumes_written_by(self, changed: Observation) -> list[str]:
+        """Return the root's volumes to which `changed` writes."""
+        mounted = {volume.id for volume in volumes_of(self._root.spec, 0)}
+        return [volume.id for volume in written_volumes(changed.spec) if volume.id in mounted]
 
     def _support(self, changed: Observation, at_ms: int, field: FieldChange, shared: str) -> ChangeSupport:
         """Return how strongly the evidence ties the failure to a field that changed at `at_ms`."""
@@ -241,7 +246,8 @@ class _ChangeCheck:
         if kind in _UNEXPLAINED:
             return self._unexplained_support(changed, at_ms, field)
         is_through_server = self._server is not None or (bool(self._found.affected) and not self._root.failures)
-        if not is_through_server and kind not in _OF_DATA:
+        is_through_files = kind in _OF_FILES and bool(self._volumes_written_by(changed))
+        if not (is_through_server or is_through_files or kind in _OF_DATA):
             return ChangeSupport.UNRELATED
         return ChangeSupport.LIKELY if is_program(field) or governs(field, self._kinds) else ChangeSupport.POSSIBLE
 

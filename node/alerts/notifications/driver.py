@@ -143,7 +143,7 @@ class NotifierHost(Protocol):
         ...
 
     async def examine(self, alert: str, channel: ChannelRecord) -> AlertView | None:
-        """Wait for the alert's summary, safe to send outside the cluster. Return None if `channel` gets none."""
+        """Wait for the alert's summary, safe to send outside the cluster. Return None if none are sent."""
         ...
 
     def record(self, kind: EventKind, message: str, severity: Severity) -> None:

@@ -1,4 +1,4 @@
-"""A summary is written when its alert fires, every node shows it, and it follows the notification."""
+"""A summary is written when its alert fires, every node shows it, and it can follow the notification."""
 
 import pytest
 
@@ -18,7 +18,7 @@ CRASH_TOML = '[[service]]\nname = "crash"\nruntime = "wasm"\nmodule = "crash.wat
 def test_summary_is_written_before_anyone_looks_and_shared_by_all_nodes():
     with answering() as endpoint, receiving() as receiver:
         endpoint.says = SUMMARY
-        config = f'[ai.summary]\nurl = "{endpoint.url}"\nmodel = "large"\n'
+        config = f'[ai.summary]\nurl = "{endpoint.url}"\nmodel = "large"\nnotify = true\n'
         with running_cluster(3, config, program=short_timers.PROGRAM) as cluster:
             leader = cluster.wait_settled()
             leader.file("crash.wat", CRASH_WAT)

@@ -171,5 +171,7 @@ def test_alerts_page_lists_every_rule():
 
 
 def test_alerts_page_lists_every_metric():
-    rows = [row for row in table_rows("alerts-reference.md", "Custom rules") if row[0] in ("Replica", "Service", "Node")]
+    rows = [
+        row for row in table_rows("alerts-reference.md", "Custom rules") if row[0] in ("Replica", "Service", "Node")
+    ]
     assert {name for row in rows for name in code_spans(row[1])} == set(METRICS)

@@ -3,7 +3,6 @@
 from typing import Any
 
 import pytest
-from msgspec.structs import replace
 
 from consensus.state.cluster import Outcome
 from consensus.state.commands import (
@@ -20,7 +19,6 @@ from consensus.state.commands import (
 )
 from consensus.state.handlers.notifications import CLAIM_MS
 from consensus.state.records import NotificationRecord, notification_key
-from consensus.state.schema_gates import SchemaGate
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
 from orca.model.event import Severity
 from orca.model.ids import ChannelName, NodeId, SecretId
@@ -105,18 +103,6 @@ def test_address_stays_as_long_as_a_channel_needs_it() -> None:
     assert "the channel ops" in kept.message
     cluster.apply(RemoveChannel(channel=OPS, **cluster._stamp()))
     assert not cluster.apply(DeleteSecrets(secrets=(URL,), **cluster._stamp())).error
-
-
-def test_only_a_channel_that_is_added_after_the_upgrade_gets_summaries():
-    cluster = Told()
-    for node in (N1, N2):
-        cluster.state.nodes[node] = replace(cluster.state.nodes[node], schema=SchemaGate.CHANNEL_SUMMARIES)
-    cluster.state.schema = SchemaGate.CHANNEL_SUMMARIES - 1
-    cluster.put_channel("old")
-    cluster.state.schema = SchemaGate.CHANNEL_SUMMARIES
-    cluster.put_channel("old", severity=Severity.ERROR)
-    cluster.put_channel("new")
-    assert [cluster.state.channels[name].gets_summaries for name in ("old", "new")] == [False, True]
 
 
 def test_updated_channel_keeps_its_creator_and_delivery_state() -> None:

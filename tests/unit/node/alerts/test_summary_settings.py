@@ -1,4 +1,4 @@
-"""Which model writes the summaries, and which channels get them."""
+"""Which model writes the summaries, and when they leave the cluster."""
 
 from types import SimpleNamespace
 
@@ -25,7 +25,7 @@ def test_endpoint_replaces_the_local_model_unless_ai_is_off(config, model):
     assert Summarizer(_writer(config, SimpleNamespace(name="local"))).model == model
 
 
-async def follow_up(*, notify, gets_summaries, readable_by=lambda _: ("swordfish",)):
+async def follow_up(*, notify, readable_by=lambda _: ("swordfish",)):
     """Return the summary that a channel of the project `default` gets."""
 
     async def causes(caller, query):
@@ -37,22 +37,18 @@ async def follow_up(*, notify, gets_summaries, readable_by=lambda _: ("swordfish
     adapter = NodeAdapter(
         None, None, None, None, None, details, secrets, None, None, sends_summaries=notify, announcements=tuple
     )
-    channel = SimpleNamespace(project="default", gets_summaries=gets_summaries)
+    channel = SimpleNamespace(project="default")
     alert = await adapter.examine("crash-loop:default/web", channel)
     return alert and alert.prose and alert.prose.text
 
 
-@pytest.mark.parametrize(
-    ("notify", "gets_summaries", "is_sent"),
-    [(ENDPOINT.notify, True, True), (ENDPOINT.notify, False, False), (True, False, True), (False, True, False)],
-)
-async def test_summary_follows_for_a_new_channel_unless_the_configuration_decides(notify, gets_summaries, is_sent):
-    sent = await follow_up(notify=notify, gets_summaries=gets_summaries)
-    assert sent == ("The password [redacted] is wrong." if is_sent else None)
+async def test_summary_follows_a_notification_only_on_request():
+    assert await follow_up(notify=ENDPOINT.notify) is None
+    assert await follow_up(notify=True) == "The password [redacted] is wrong."
 
 
 async def test_summary_is_not_sent_if_it_cannot_be_redacted():
     def no_data_key(service):
         raise NotAvailableError("no data key here")
 
-    assert await follow_up(notify=True, gets_summaries=True, readable_by=no_data_key) is None
+    assert await follow_up(notify=True, readable_by=no_data_key) is None

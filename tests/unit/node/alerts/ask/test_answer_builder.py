@@ -1,5 +1,6 @@
 """Answers to `orca ask`: each sentence is supported by facts and cites them."""
 
+import re
 from typing import Any
 
 import msgspec
@@ -198,6 +199,19 @@ def test_usage_excludes_removed_replicas() -> None:
     )
     assert "web.1 uses" not in text
     assert "web.2 uses 1.0 MiB of memory" in text
+
+
+@pytest.mark.parametrize("question", ["how much memory does web use?", "what uses the most memory?"])
+def test_usage_excludes_a_replica_that_has_just_been_replaced_or_waits_to_restart(question):
+    running = allocation_view("web", 0, 3, ready=True)
+    waiting = msgspec.structs.replace(allocation_view("web", 1, 3, ready=False), phase=Phase.BACKOFF)
+    figures = (
+        series("memory_bytes", 2**20, slot=0, allocation=running.id),
+        series("memory_bytes", 2**21, slot=0, allocation="replaced"),
+        series("memory_bytes", 2**22, slot=1, allocation=waiting.id),
+    )
+    text = sentences(asked(question, service("web", running, waiting, revision=3), figures=figures))
+    assert re.findall(r"uses (\S+) MiB", text) == ["1.0"]
 
 
 _WORDS = st.sampled_from(

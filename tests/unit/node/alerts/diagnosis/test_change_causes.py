@@ -60,7 +60,7 @@ def project_with(*services):
     return replace(project, changed=tuple(project.observed.values()))
 
 
-def with_remedies(*services, traffic=None):
+def with_remedies(*services, traffic=None, impact=None):
     """Return the alert of the first service, and its remedies."""
     first = services[0]
     project = replace(project_with(*services), request_times={first.spec.id: traffic} if traffic else {})
@@ -69,7 +69,7 @@ def with_remedies(*services, traffic=None):
     view = with_diagnosis(view, found)
     brief = alert_brief(view, found)
     summary = AlertSummary(text=brief.template, by=SummaryAuthor.TEMPLATE)
-    view = replace(view, summary=summary, next_step=f"{brief.next_step}.")
+    view = replace(view, summary=summary, next_step=f"{brief.next_step}.", impact=impact)
     targets = (project.observed[target] for target in services_to_fix(view))
     return view, [remedy for seen in targets for remedy in remedies_of(view, seen.view, seen.spec, (1, 2, 3))]
 

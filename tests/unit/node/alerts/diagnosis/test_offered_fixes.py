@@ -7,7 +7,7 @@ from node.alerts.diagnosis.observations import SecretChange
 from node.alerts.remediation_policy import allowed
 from node.alerts.remedies import why_no_remedy
 from orca.config import AutoRemediateSection
-from orca.model.alert import AlertRule
+from orca.model.alert import AlertImpact, AlertRule
 from orca.model.core_api_view import RolloutState
 from orca.model.ids import display_name
 from orca.model.remedy import RemedyAction
@@ -147,3 +147,33 @@ def test_server_with_data_is_not_restarted_for_a_timeout():
     store = service("back", 8000, mounts=(MountSpec(source="data", target="/data"),))
     assert offers(front(TIMED_OUT), store) == []
     assert offers(web("redis.exceptions.TimeoutError: Timeout reading from redis:6379"), REDIS) == []
+
+
+CLOSED = "InterfaceError: connection already closed"
+DATA = (MountSpec(source="data", target="/data"),)
+
+
+@pytest.mark.parametrize(
+    ("services", "failed_share", "expected"),
+    [
+        ([web(CLOSED), REDIS], 1.0, [RemedyAction.RESTART]),
+        ([web(BUG)], 1.0, [RemedyAction.RESTART]),
+        ([web(BUG)], 0.5, []),
+        ([deployed(web(BUG), IMAGE)], 1.0, [RemedyAction.ROLLBACK]),
+        ([web(CLOSED), stopped(REDIS)], 1.0, [RemedyAction.START]),
+        ([web("FATAL: password authentication failed")], 1.0, []),
+        ([service("web", 80, BUG, rule=SURGE, mounts=DATA)], 1.0, []),
+        ([service("web", 80, BUG, rule=SURGE, env={"SMTP_HOST": "mail.example"})], 1.0, []),
+    ],
+)
+def test_restart_is_offered_if_every_request_fails_and_nothing_else_is_suspect(services, failed_share, expected):
+    _, remedies = with_remedies(*services, impact=AlertImpact(text="", failed_share=failed_share))
+    assert [remedy.action for remedy in remedies] == expected
+    assert allowed(remedies, EVERYTHING) is None
+
+
+@pytest.mark.parametrize("error", ["(13: Permission denied)", "(2: No such file or directory)"])
+def test_new_image_of_a_service_that_writes_the_files_is_rolled_back_if_they_cannot_be_read(error):
+    site = service("site", 80, f'[error] open() "/data/index.html" failed {error}', rule=SURGE, mounts=DATA)
+    assert offers(site, deployed(service("publisher", 80, mounts=DATA), IMAGE)) == ["rollback publisher"]
+    assert offers(site, deployed(service("publisher", 80), IMAGE)) == []
