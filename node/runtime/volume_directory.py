@@ -25,6 +25,8 @@ _INSTALLED: Final = "installed"
 """Holds the path, relative to its own directory, that the volume's files came from."""
 _SEAL: Final = ".seal"
 """The suffix of the file next to a staged copy that says which refresh completed it, and whether it had data."""
+_GIT_IGNORE: Final = ".gitignore"
+"""Keeps `git add` from committing the data that is set aside next to a bind in a checkout."""
 
 
 class VolumeDirectory:
@@ -137,7 +139,9 @@ class VolumeDirectory:
         """Move the data out of the volume and return its new path; empty if there is no data."""
         aside = self._in_copies(f"set-aside-{transfer}")
         if self.has_data():
-            self._make_copies()
+            copies = self._make_copies()
+            with suppress(OSError):  # the move needs no free space
+                _write(copies / _GIT_IGNORE, b"*\n")
             _move(self.path, aside, replaces_metadata=False)
             sync_file_system(aside)
         self._restore_directory()
@@ -157,6 +161,8 @@ class VolumeDirectory:
         if copies.exists():
             safe_paths.remove(self._make_copies() / (f"set-aside-{transfer}" if is_set_aside else transfer))
             with suppress(OSError):  # other copies remain
+                if [one.name for one in copies.iterdir()] == [_GIT_IGNORE]:
+                    safe_paths.remove(copies / _GIT_IGNORE)
                 copies.rmdir()
 
     def _copies(self) -> Path:

@@ -98,6 +98,15 @@ def test_data_that_appeared_in_the_volume_is_neither_replaced_nor_uninstalled(pa
     assert contents(path)[0] == {"one": "theirs"}
 
 
+def test_data_that_is_set_aside_in_a_checkout_is_ignored_by_git(tmp_path):
+    subprocess.run(["git", "init", "-q", tmp_path], check=True)
+    directory, _ = staged(tmp_path / "data")
+    directory.install("move", "a")
+    directory.set_aside("next")
+    directory.delete_copy("move")
+    assert subprocess.check_output(["git", "-C", tmp_path, "status", "--porcelain"]) == b""
+
+
 def test_deleted_copy_is_not_installed_as_an_empty_volume(path):
     directory, _ = staged(path)
     with pytest.raises(FileNotFoundError):
