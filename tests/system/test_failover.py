@@ -11,6 +11,7 @@ import shutil
 import signal
 import time
 from concurrent.futures import ThreadPoolExecutor
+from datetime import UTC, datetime
 
 import pytest
 
@@ -375,6 +376,31 @@ def test_files_outside_the_volumes_are_named_before_a_move_until_they_are_called
     files.deploy(disposable=["/srv/orders"])
     wait_for(lambda: "/srv/orders" not in cluster.orca("status").out, "the directory is silenced")
     assert cluster.container_starts() == containers
+
+
+def test_restore_to_just_after_a_restore_does_not_bring_back_what_that_removed(cluster):
+    files = FileStore(cluster, "twice")
+    owner = files.deploy()
+
+    def post(file):
+        wait_for(lambda: files.post(owner, file, [b"x"]).status == 201, f"the file {file} is stored")
+
+    def restore(at_s):
+        cluster.orca("restore", "twice", "--at", datetime.fromtimestamp(at_s, UTC).isoformat(), "--yes")
+        return set(cluster.orca("exec", "twice/app", "--", "ls", "/data").out.split())
+
+    # Of the snapshots within the same ten seconds, only the last and the pinned ones stay.
+    pause(10 - time.time() % 10)
+    before_mistake_s = time.time()
+    pause(0.2)
+    post("mistake")
+    assert restore(before_mistake_s) == {"first"}
+
+    after_restore_s = time.time()
+    for file in ("later", "last", "very-last"):
+        post(file)
+    assert restore(after_restore_s) == {"first"}
+    files.remove()
 
 
 def test_down_with_volumes_leaves_no_volume_on_former_owners(cluster):

@@ -110,6 +110,26 @@ class SnapshotRestore:
                     await self._report(group, work, outcome)
             await trio.sleep(RETRY_S)
 
+    async def keep_results(self) -> None:
+        """Pin the data with which each restore ends, until cancelled.
+
+        The data from before a restore is pinned for its undo. If thinning left no snapshot between that and a later
+        time, a restore to that time would bring back the very data that was replaced.
+        """
+        changed = self.shared.changed
+        project = self.store.record.group.project
+        was_replacing = False
+        while True:
+            seen = changed.count
+            restore = running_restore(self.shared.transfers.state, project)
+            if restore is not None:
+                was_replacing |= restore.phase is not RestorePhase.KEEPING and not restore.is_copy
+            elif was_replacing:
+                was_replacing = False
+                with suppress(OrcaError):  # the pool is full, or this node is no longer the owner
+                    await self.keep()
+            await changed.wait(seen)
+
     async def _attempt(self, group: FailoverGroup, work: PoolWork) -> _Outcome:
         context = self.shared.transfers
         reserve = self.store.pool.undo_reserve

@@ -30,7 +30,7 @@ class Ownership:
     """Runs while this node may serve the live data of one epoch.
 
     `confirm` waits until the given standby, or else any that counts, has the data. `keep` pins the present data
-    before a restore, and `make_room` frees the space of a failed update.
+    before and after a restore, and `make_room` frees the space of a failed update.
     `publish` is called when `mounted` or the report has changed.
     """
 
@@ -87,6 +87,7 @@ class Ownership:
             nursery.start_soon(self._whenever, lambda group: group.change, self._perform_change)
             nursery.start_soon(self._whenever, _stepping_down, self._step_down)
             nursery.start_soon(self._whenever, self._restore.work, self._restore.perform)
+            nursery.start_soon(self._restore.keep_results)
             nursery.start_soon(self._whenever, self._binds.is_needed, self._binds.hold)
 
     def _has_all_volumes(self) -> bool:
