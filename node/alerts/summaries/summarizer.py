@@ -90,7 +90,8 @@ class Summarizer:
 
     def needs_summary(self, alert: AlertView) -> bool:
         """Return whether a diagnosed alert has no summary, and none is being written."""
-        is_known = alert.prose is not None or self._prose(alert) is not None or _finding_of(alert) in self._queue
+        finding = _finding_of(alert)
+        is_known = alert.prose is not None or self._prose(finding) is not None or finding in self._queue
         return alert.summary is not None and not is_known and bool(self.model)
 
     def adopt(self, alerts: Iterable[AlertView]) -> None:
@@ -111,7 +112,7 @@ class Summarizer:
             return alert
         if _finding_of(alert) in self._queue:
             return replace(alert, summary=replace(alert.summary, is_pending=True))
-        return replace(alert, prose=self._prose(alert))
+        return replace(alert, prose=self._prose(_finding_of(alert)))
 
     async def wait_for(self, alert: AlertView) -> None:
         """Wait while the summary of `alert` is pending."""
@@ -126,19 +127,25 @@ class Summarizer:
                 continue
 
             finding, (name, projects) = next(iter(self._queue.items()))
+            problem = "the finding has changed"
             try:
                 await self._write(*await read(name, projects))
             except OrcaError as error:
-                failure = AlertProse(model=self.model, note=error.message)
-                _remember(self._results, finding, _Result(failure, trio.current_time() + RETRY_S))
+                problem = error.message
             finally:
                 del self._queue[finding]
                 self._changed.notify()
 
+            # Without any result, a caller that still sees this finding would queue it again at once.
+            if self._prose(finding) is None:
+                failure = AlertProse(model=self.model, note=problem)
+                _remember(self._results, finding, _Result(failure, trio.current_time() + RETRY_S))
+
     async def _write(self, alert: AlertView, report: IncidentReport) -> None:
         """Write the summary of the alert as it is now, which may differ from the one that was queued."""
         assert self._writer is not None, "nothing is queued without a model"
-        if self._prose(alert) is not None:
+        finding = _finding_of(alert)
+        if self._prose(finding) is not None:
             return
 
         occurrence = (alert.id, alert.since_ms)
@@ -149,10 +156,10 @@ class Summarizer:
             prose = AlertProse(model=self.model, note="the error keeps changing")
         _remember(self._writes, occurrence, writes + 1)
         expires_at = math.inf if writes < WRITES_MAX else trio.current_time() + RETRY_S
-        _remember(self._results, _finding_of(alert), _Result(prose, expires_at))
+        _remember(self._results, finding, _Result(prose, expires_at))
 
-    def _prose(self, alert: AlertView) -> AlertProse | None:
-        result = self._results.get(_finding_of(alert))
+    def _prose(self, finding: Hashable) -> AlertProse | None:
+        result = self._results.get(finding)
         return result.prose if result is not None and trio.current_time() < result.expires_at else None
 
 

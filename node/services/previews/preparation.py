@@ -203,7 +203,7 @@ def _differences(given: ServiceSpec, spec: ServiceSpec, preview: PreviewRecord) 
     if lost := _lost_settings(given, spec):
         yield f"{name} is in a preview, and runs without {', '.join(lost)}"
     if given.ports != spec.ports and not spec.routes:
-        yield f"{name} has no domain; give it one, or reach it with `orca forward {name}`"
+        yield f"{name} has no domain; give it one, or reach it with `orca forward {name} {given.ports[0].port}`"
     if spec.schedule is not None and Allowance.SCHEDULES not in preview.allows:
         yield f"{name} is in a preview, and runs only with `orca run`, unless you deploy with `--allow schedules`"
 

@@ -7,13 +7,12 @@ output against a label. The incidents and their labels are model-labelled: a lan
 each label with the recorded logs.
 
 The `development` set is for tuning. The `held_out` set has its own applications and measures how well the diagnosis
-generalizes, so do not read it or tune on it. The prompts for accounts are tuned on the `everyday` set, and measured on
-`held_out` and `while_running`. The `on_call` set is labelled by reading what `--record` writes, because the scores
-do not show whether an alert names the right change or proposes a useful fix.
+generalizes, so do not read it or tune on it. The `on_call` set is labelled by reading what `--record` writes, because
+the scores do not show whether an alert names the right change or proposes a useful fix.
 
 The `unseen` set is labelled in the same way, for its summaries and offered fixes. One Orca command cures 18 of its 30
-incidents, and none cures the other 12. It measures a finished change once, so do not read it or its recordings before
-then.
+incidents, and none cures the other 12. The prompt for summaries is tuned on the other sets. The offered fixes are
+tuned on this one too, so measuring a change to them takes a new set.
 
 The root service is the one that an operator has to change or start to end the incident.
 

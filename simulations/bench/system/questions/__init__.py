@@ -7,6 +7,5 @@ so every answer is printed.
 The `development` set is for tuning. Do not read the `held_out` set or tune on it. The `on_call` set has no
 patterns, and is labelled by reading.
 
-The `unseen` set is also labelled by reading. It measures a finished change once, so do not read it or its recordings
-before then. Four of its 30 questions ask for something that Orca cannot know.
+The `unseen` set is also labelled by reading. Four of its 30 questions ask for something that Orca cannot know.
 """

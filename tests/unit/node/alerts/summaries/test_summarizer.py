@@ -64,6 +64,15 @@ async def test_summary_is_written_again_for_another_error_but_not_for_other_numb
     assert "jammed" in node.writer.asked[1].text
 
 
+async def test_finding_that_changes_while_it_is_queued_gets_no_summary_of_the_other_one(node):
+    node.summarizer.request(SEALED, ())
+    node.alert = alert_with_log(["ERROR the printer is jammed"])
+    await node.summarizer.wait_for(SEALED)
+    assert node.summarizer.with_summary(SEALED).prose.note == "the finding has changed"
+    assert node.summarizer.with_summary(node.alert).prose.text
+    assert not node.summarizer.needs_summary(SEALED)
+
+
 async def test_error_whose_words_keep_changing_does_not_keep_the_model_running(node):
     for letter in "abcdefghij":
         prose = await node.summary_of(alert_with_log([f"ERROR cannot find the word x{letter}"]))
