@@ -49,7 +49,7 @@ def test_fish_completes_subcommands_and_live_names_with_full_descriptions(enviro
     assert option.endswith(".")
     script = "orca completion fish | source; complete -C 'orca volume st'"
     done = subprocess.run(["fish", "-c", script], env=environ, capture_output=True, text=True, check=True)
-    assert done.stdout.startswith("standby\tKeep a consistent copy")
+    assert done.stdout.startswith("standby\tKeep a file standby")
 
 
 def test_zsh_completes_subcommands_and_live_names(environ: dict[str, str], tmp_path: Path) -> None:

@@ -198,7 +198,8 @@ def test_private_registry_uses_the_login_of_the_nodes_user(
     node.cli("deploy", "-d", node.file("secret.toml", text)).good()
 
     def reported(expected_text: str) -> None:
-        until(lambda: expected_text in node.copies("default/secret")[0]["reason"], expected_text)
+        # A detached deploy returns before its replica is placed.
+        until(lambda: any(expected_text in one["reason"] for one in node.copies("default/secret")), expected_text)
 
     reported(f"no credentials for {registries.private}")
     wrong = json.loads(right)
