@@ -11,9 +11,11 @@ from typing import Final
 
 import msgspec
 
+from node.alerts.local_model.grammar import one_of
 from node.alerts.log_message import is_message, message_of, stable_text
 from node.alerts.rule_engine import service_of
 from node.alerts.summaries.fact_check import is_instruction
+from orca.model.alert import CauseKind
 from orca.model.ids import split_service_id
 from orca.model.incident_evidence import ChangeSupport, ReportItem, ReportSection
 from orca.model.incident_report import IncidentReport
@@ -23,6 +25,8 @@ EVIDENCE_CHARACTERS_MAX: Final = 1800
 """With the instructions and the response, this fits the local model's context even at two characters a token."""
 CHANGES_MAX: Final = 5
 LINES_PER_SERVICE_MAX: Final = 2
+CHOICES_MAX: Final = 8
+CHOICE_CHARACTERS_MAX: Final = 200
 
 INSTRUCTIONS: Final = (
     "You are an experienced site reliability engineer. You explain alerts to developers accurately and briefly. You "
@@ -56,6 +60,9 @@ def summary_prompt(report: IncidentReport) -> Prompt:
     """Return the prompt for the summary of an incident."""
     suspects = _suspect_changes(report)
     changes = [_REVISION.sub("", item.text) for item in suspects]
+    if not changes and (prompt := _line_prompt(report)) is not None:
+        return prompt
+
     settings = [change for change in changes if not _VALUE_UNKNOWN.match(change)]
 
     second_opening = ""
@@ -71,6 +78,19 @@ def summary_prompt(report: IncidentReport) -> Prompt:
 
     grammar = f'root ::= "This means that " sentence " {second_opening}" sentence\n{_SENTENCE_RULE}'
     return Prompt(evidence=_evidence(report, changes), task=_TASK + question, grammar=grammar)
+
+
+def _line_prompt(report: IncidentReport) -> Prompt | None:
+    """Ask which log line matters, if the rules recognize none of several. Their error is then only a guess."""
+    messages = [message[:CHOICE_CHARACTERS_MAX] for _, message in _messages(report)][:CHOICES_MAX]
+    if len(messages) < 2 or any(cause.kind is not CauseKind.OTHER for cause in report.causes[:1]):
+        return None
+
+    evidence = "\n".join(["A service fails, and has logged these lines:", *messages])
+    task = "Which one line shows the problem that makes it fail? In one short sentence, what does that line mean?"
+    quote = one_of(f'"{message}"' for message in messages)
+    grammar = f'root ::= "The problem may be the line " {quote} ". This means that " sentence\n{_SENTENCE_RULE}'
+    return Prompt(evidence=evidence, task=task, grammar=grammar)
 
 
 def _evidence(report: IncidentReport, changes: list[str]) -> str:
@@ -112,14 +132,19 @@ def _log_lines(report: IncidentReport) -> list[str]:
     """Return the best messages other than the error."""
     error = stable_text(report.failure)
     by_service: dict[str, list[str]] = {}
-    for item in _section(report, ReportSection.LOGS):
-        message = message_of(item.line)
-        if is_message(message) and not is_instruction(message) and stable_text(message) not in error:
-            by_service.setdefault(item.logged_by, []).append(f"Log of {item.logged_by}: {message}")
+    for service, message in _messages(report):
+        if stable_text(message) not in error:
+            by_service.setdefault(service, []).append(f"Log of {service}: {message}")
 
     # The services take turns, so that a noisy app cannot crowd out the one line of its database.
     turns = list(zip_longest(*by_service.values()))[:LINES_PER_SERVICE_MAX]
     return [line for turn in turns for line in turn if line]
+
+
+def _messages(report: IncidentReport) -> list[tuple[str, str]]:
+    """Return the messages that a model may read, each after the service that logged it."""
+    found = [(item.logged_by, message_of(item.line)) for item in _section(report, ReportSection.LOGS)]
+    return [(service, message) for service, message in found if is_message(message) and not is_instruction(message)]
 
 
 def _section(report: IncidentReport, section: ReportSection) -> list[ReportItem]:
