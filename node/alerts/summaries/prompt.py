@@ -3,6 +3,9 @@
 The model gets the rules' finding with the evidence. From the evidence alone, a small model often names a wrong cause.
 It gets no rates, times or addresses, because it would misquote them, and the reader has them beside the summary. It
 gets no examples either, because it copies their facts.
+
+If the rules recognize no error and suspect no change, they have no finding to build on. The model then gets only the
+log lines, and is asked which one matters.
 """
 
 import re
