@@ -107,6 +107,8 @@ from orca.model.units import WallMs
 
 _log = structlog.get_logger("orca.docker")
 _Listed = TypeVar("_Listed")
+RECONNECT_WAIT_S: Final = 2.0
+"""How long a deploy waits for an engine that was lost."""
 RECONNECT_MIN_S: Final = 0.1
 RECONNECT_MAX_S: Final = 2.0
 """Kept short: a retry costs only one failed connect, and an engine that starts is detected this quickly."""
@@ -187,6 +189,7 @@ class DockerRuntime:
         self._has_init = False
         self._state = RuntimeState(kind=self.kind, is_available=False, reason=self.calls.down_reason)
         self._is_reported = False
+        self._first_attempt_ended = trio.Event()
 
     def name_by(self, names: ContainerDns) -> None:
         """Use `names` for the DNS configuration of new containers."""
@@ -230,6 +233,7 @@ class DockerRuntime:
                     while True:
                         was_up, lost = await self._follow_engine(nursery, publish, report)
                         self.calls.close(lost)
+                        self._first_attempt_ended.set()
                         report(RuntimeState(kind=self.kind, is_available=False, reason=lost))
                         pause_s = RECONNECT_MIN_S if was_up else min(pause_s * 2, RECONNECT_MAX_S)
                         await trio.sleep(pause_s)
@@ -237,6 +241,20 @@ class DockerRuntime:
             self._nursery = None
             self.calls.close("the runtime was stopped")
             self._state = RuntimeState(kind=self.kind, is_available=False, reason=self.calls.down_reason)
+
+    async def wait_for_engine(self) -> str:
+        """Give the engine time to connect. Return the reason if it stays unavailable.
+
+        The API responds before the engine does, which on a busy host that has just booted can take many seconds.
+        """
+        with trio.move_on_after(SLOW_PING_TIMEOUT_S):
+            await self._first_attempt_ended.wait()
+
+        # An engine that was restarted is found again by the next attempt.
+        with trio.move_on_after(RECONNECT_WAIT_S):
+            while not self._state.is_available:  # noqa: ASYNC110
+                await trio.sleep(RECONNECT_MIN_S)
+        return "" if self._state.is_available else self._state.reason
 
     async def _report_slow_start(self, report: Report) -> None:
         """Report the runtime as unavailable in time if the engine is hung or slow."""
@@ -257,6 +275,7 @@ class DockerRuntime:
             self.calls.open(nursery, self._version.api_version)
             version = self._version.version
             report(RuntimeState(kind=self.kind, is_available=True, version=version, missing_capabilities=missing))
+            self._first_attempt_ended.set()
 
         async def handle(event: EngineEvent) -> None:
             await self._take_event(event, publish)

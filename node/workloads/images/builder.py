@@ -99,6 +99,7 @@ class ImageBuilder:
                     options = msgspec.structs.replace(request.options, cache_from=())
                     request = msgspec.structs.replace(request, options=options)
             self._check_own_bases(request, source)
+            await self._docker.wait_for_engine()
             before = await self._docker.inventory.ids()
             async with (
                 self._docker.inventory.building() as result,

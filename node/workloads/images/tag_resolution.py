@@ -11,7 +11,6 @@ import trio
 from consensus.state.cluster import ClusterState
 from consensus.state.schema_gates import SchemaGate
 from consensus.state.update_queries import rehearsed_project
-from node.cluster.replication.wait_for_schema import POLL_S
 from node.core.egress import ALLOW_HINT, Egress
 from node.core.egress_connector import Guard
 from node.runtime.image_identity import LocalImage
@@ -34,7 +33,6 @@ if TYPE_CHECKING:
 
 ENGINE_PULL_S: Final = 8.0
 """Pull timeout for learning the volumes of an image whose registry only the engine can reach."""
-ENGINE_WAIT_S: Final = 2.0
 DEFAULT_PLATFORM: Final = "linux/amd64"
 PINS_KEPT: Final = 1000
 
@@ -122,11 +120,8 @@ class ImageLookup:
         return self._docker if self._docker is not None and self._docker.state().is_available else None
 
     async def wait_for_engine(self) -> str:
-        """Wait briefly for the engine to connect after startup. Return the reason if it is unavailable."""
-        with trio.move_on_after(ENGINE_WAIT_S):
-            while self._docker is not None and self.engine is None:  # noqa: ASYNC110
-                await trio.sleep(POLL_S)
-        return "" if self._docker is None or self.engine else self._docker.state().reason
+        """Wait for the engine to connect. Return the reason if it is unavailable."""
+        return "" if self._docker is None else await self._docker.wait_for_engine()
 
     async def local(self, query: ImageQuery, previous: ImagePin, ticket: int = 0) -> Candidate | None:
         """Return the image that the deploy with `ticket` built, or else the one that has the name on this node."""

@@ -7,6 +7,7 @@ is tested in virtual time, with the engine watch.
 import json
 import tempfile
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor, wait
 from pathlib import Path
 from typing import Any
 
@@ -15,11 +16,12 @@ import pytest
 from tests.process.daemon.traffic import SPARSE_S, constant_requests
 from tests.process.node.runtime.test_docker_engine import OwnEngine, needs_own_engine, own_engine
 from tests.support.daemon import Node, running_node
-from tests.support.images import docker, ensure_image
+from tests.support.images import WEB_IMAGE, docker, ensure_image
 from tests.support.service_files import HELLO_WAT, module, worker
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.docker, needs_own_engine]
+SLOW_START_S = 5.0
 
 
 @pytest.fixture(scope="module")
@@ -130,3 +132,21 @@ def test_hung_engine_is_detected_and_blocks_nothing(engine: OwnEngine, node_of: 
     kinds = [one["kind"] for one in node.events(after=str(last)) if one.get("service") != "default/hello"]
     assert [kind for kind in kinds if kind.startswith("runtime.")] == ["runtime.down", "runtime.up"]
     assert not {"allocation.exited", "allocation.restarting", "allocation.started"} & set(kinds)
+
+
+def test_build_waits_for_an_engine_that_is_slow_when_the_node_starts(engine, node_of, tmp_path):
+    (tmp_path / "Dockerfile").write_text(f"FROM {WEB_IMAGE}\nENV BUILT=yes\n")
+    (tmp_path / "compose.yaml").write_text("services:\n  app: {build: ., command: [sleep, '600']}\n")
+    node_of.kill()
+
+    with ThreadPoolExecutor() as threads:
+        engine.freeze()
+        try:
+            node_of.start()
+            deploy = threads.submit(node_of.cli, "deploy", "-p", "early", str(tmp_path))
+            wait([deploy], timeout=SLOW_START_S)
+        finally:
+            engine.thaw()
+        assert "were not checked" not in deploy.result().good().err
+
+    node_of.wait_ready("early/app")

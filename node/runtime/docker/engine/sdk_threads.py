@@ -71,7 +71,7 @@ class SdkPool:
         self._idle: list[docker.APIClient] = []
         self._generation = 0
         self.api_version = ""
-        self.down_reason = "the runtime has not been started"
+        self.down_reason = "the node has not connected to it yet"
         self.counts: Counter[str] = Counter()
         """Call counts by name, for benchmarks."""
 
