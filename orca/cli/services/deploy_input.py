@@ -14,6 +14,7 @@ from orca.client import NodeClient
 from orca.commands.project_directories import Upload, with_project_directories
 from orca.errors import ConflictError, InvalidSpecError, OrcaError
 from orca.model.ids import ProjectName, ServiceId, display_name, split_service_id
+from orca.model.ingress import IngressSpec
 from orca.model.storage import volumes_of
 from orca.specs.budget import Budget
 from orca.specs.compose_project_name import NAME_VARIABLE
@@ -149,4 +150,7 @@ async def _load(client: NodeClient, paths: Sequence[str], options: FileOptions) 
         existing = [(await client.service(service.id)).spec for service in services]
     except OrcaError:
         raise problem from None  # without a node, the validation error is more useful
-    return await _in_thread(load_input, paths, options, existing)
+
+    # Only the node can tell whether a port or a route is taken, because a preview does not keep those of its file.
+    dependencies = [replace(spec, ports=(), routes=(), ingress=IngressSpec()) for spec in existing]
+    return await _in_thread(load_input, paths, options, dependencies)

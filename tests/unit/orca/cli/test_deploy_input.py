@@ -7,7 +7,9 @@ import trio
 
 from orca.cli.services.deploy_input import load_for_cluster
 from orca.cli.services.service_files import FileOptions
+from orca.errors import InvalidSpecError
 from orca.model.sources.variables import ProjectVariables, VariablesReply
+from orca.specs.text_loader import load_text
 from tests.support.docker_compose import write_files
 
 WEB, DB = "services: {web: {image: a}}\n", "services: {my_db: {image: '${UNSET:?}'}}\n"
@@ -74,3 +76,19 @@ def test_included_file_and_other_project_keep_nothing(tmp_path):
     write_files(tmp_path, {"compose.yaml": "include: [web/compose.yaml]", "web/compose.yaml": WEB})
     assert not load(tmp_path).warnings
     assert not load(write_files(tmp_path, {"blog/compose.yaml": DB + "name: blog"})).keep
+
+
+def test_fault_in_the_file_of_a_preview_is_not_joined_by_conflicts_with_its_origin(tmp_path):
+    web = "services:\n  web: {image: a, ports: ['8080:80']}\n"
+    (origin,) = load_text(web, filename="compose.yaml", project="shop").specs
+
+    class WithOrigin(Deployed):
+        async def service(self, _service):
+            return SimpleNamespace(spec=origin)
+
+    write_files(tmp_path, {"compose.yaml": web + "  worker: {image: a, depends_on: [queue]}\n"})
+    with pytest.raises(InvalidSpecError) as refusal:
+        trio.run(load_for_cluster, WithOrigin(), [str(tmp_path)], FileOptions(project="staging"))
+
+    (problem,) = refusal.value.problems
+    assert "queue" in problem.message
