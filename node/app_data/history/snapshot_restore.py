@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, NamedTuple
 
+import structlog
 import trio
 from msgspec.structs import replace
 
@@ -30,6 +31,7 @@ from orca.errors import ConflictError, NotAvailableError, OrcaError
 from orca.model.failover import SnapshotId
 from orca.model.restore import RestorePhase, SourceKind, VolumeSource
 
+_log = structlog.get_logger("orca.storage")
 RETRY_S: Final = 3.0
 _RENAMED: Final = ".renamed"
 
@@ -126,8 +128,10 @@ class SnapshotRestore:
                 was_replacing |= restore.phase is not RestorePhase.KEEPING and not restore.is_copy
             elif was_replacing:
                 was_replacing = False
-                with suppress(OrcaError):  # the pool is full, or this node is no longer the owner
+                try:
                     await self.keep()
+                except OrcaError as error:  # the pool is full, or this node is no longer the owner
+                    _log.warning("cannot pin the result of a restore", project=project, error=str(error))
             await changed.wait(seen)
 
     async def _attempt(self, group: FailoverGroup, work: PoolWork) -> _Outcome:
