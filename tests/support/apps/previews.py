@@ -65,23 +65,32 @@ def address_of(replica, field):
     return next(iter(replica.container["NetworkSettings"]["Networks"].values()))[field]
 
 
+def resolved(site, name):
+    return site.execute("web", f"python3 -c \"import socket; print(socket.gethostbyname('{name}'))\"").strip()
+
+
 def check_isolation(docs, preview):
     """Production's own `web` shows that each target responds."""
     cluster, web = docs.cluster, preview.replicas("web")[0]
     (network,) = web.container["NetworkSettings"]["Networks"]
     gateway = web.host.docker("network", "inspect", "-f", "{{(index .IPAM.Config 0).Gateway}}", network).strip()
-    database = docs.execute("web", "python3 -c \"import socket; print(socket.gethostbyname('db'))\"").strip()
+    database = resolved(docs, "db")
     targets = {f"{host.address}:80" for host in cluster.live} | {
         cluster.registry.url.removeprefix("http://"),
         "198.18.0.1:80",
     }
-    targets |= {f"db.default.{docs.name}.orca.internal:5432", f"{database}:5432"}
+    targets.add(f"{database}:5432")
     targets.add(f"{address_of(docs.replicas('db')[0], 'IPAddress')}:5432")
     assert (found := reached(docs, targets)) == targets, found
     targets.add(f"{gateway}:80")
     assert (found := reached(preview, {*targets, "db:5432", "redis:6379"})) == {"db:5432", "redis:6379"}, found
     run = preview.host.orca("run", f"{NAME}/web", "--", "python3", "-c", CONNECT, "db:5432", *targets).good()
     assert run.out.split() == ["db:5432"], run
+
+    # A setting that names production's database leads to the preview's own.
+    full_name = f"db.default.{docs.name}.orca.internal"
+    assert resolved(docs, full_name) == database
+    assert resolved(preview, full_name) == resolved(preview, f"db.default.{NAME}.orca.internal") != database
 
 
 def is_gone(cluster):
