@@ -149,7 +149,7 @@ def test_crash_without_docker_is_reported_with_evidence() -> None:
         assert "crash-loop:default/crash: firing" in done.stdout
         assert "> crash.1: " in done.stdout
         assert "> error: environment variable DATABASE_URL is not set" in done.stdout
-        assert "summary:" in done.stdout
+        assert "finding:" in done.stdout
         assert list(Path(home).iterdir()) == []
     finally:
         shutil.rmtree(home)

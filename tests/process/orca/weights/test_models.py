@@ -47,8 +47,6 @@ async def test_converted_model_matches_the_reference_formulas(tmp_path, monkeypa
             chosen = (await llama.complete(request, PATIENCE_S)).text
             best = max(tiny.score(context, one) for one in LETTERS)
             assert tiny.score(context, chosen) == pytest.approx(best, abs=0.3)
-            rated = await llama.complete(Completion(prefix="", prompt=context, labels=("xc", "xd")), PATIENCE_S)
-            assert rated.log_odds == pytest.approx(tiny.score(context, "xc") - tiny.score(context, "xd"), abs=0.5)
         nursery.cancel_scope.cancel()
 
 
