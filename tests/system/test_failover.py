@@ -69,6 +69,15 @@ def web(cluster, deployed):
     cluster.heal()
     deployed.check()
 
+    # Link faults of consecutive steps count as one, and can make a node sick. Its replicas may then move until its
+    # links have passed two checks, which must not happen during the next step.
+    wait_for(lambda: not any(map(failed_links, cluster.live)), "no node reports a failed link")
+    deployed.wait_until_settled()
+
+
+def failed_links(observer):
+    return [peer for one in observer.ask("/v1/status")["nodes"] for peer in one["facts"]["failed_links"]]
+
 
 def engine_error(observer, host):
     """Return why Docker is unavailable on `host`, as `observer` reports it; empty if it is available."""
