@@ -373,6 +373,10 @@ def test_files_outside_the_volumes_are_named_before_a_move_until_they_are_called
         cluster.orca("exec", "files/app", "--", "sh", "-c", "mkdir -p /srv/orders; echo 1 >/srv/orders/1")
         wait_for(lambda: "/srv/orders" in cluster.orca("status").out, "the status names the directory")
 
+    def app_starts():
+        """Leave out the replicas of web, one of which is being rebalanced to the node that has just joined."""
+        return {start for start in cluster.container_starts() if start[0].startswith("/orca-files-app-")}
+
     write_outside()
     assert "/srv/orders" in cluster.operator.orca("doctor").out
     assert "/srv/orders" in cluster.orca("drain", owner.name).err
@@ -381,10 +385,10 @@ def test_files_outside_the_volumes_are_named_before_a_move_until_they_are_called
     wait_for_protection(files)
     wait_for(lambda: "/srv/orders" not in cluster.orca("status").out, "the new container has no such files")
     write_outside()
-    containers = cluster.container_starts()
+    (container,) = app_starts()
     files.deploy(disposable=["/srv/orders"])
     wait_for(lambda: "/srv/orders" not in cluster.orca("status").out, "the directory is silenced")
-    assert cluster.container_starts() == containers
+    assert app_starts() == {container}
 
 
 def test_restore_to_just_after_a_restore_does_not_bring_back_what_that_removed(cluster):
