@@ -114,7 +114,9 @@ class ReplicaRunner:
         self.members = MemberDriver(node, cluster.replica, self._observed)
         self._without_shell: set[AllocationId] = set()
         self.probation = Probation(self._publish_again)
-        self.stray_data = StrayData(node, lambda: cluster.replica.state, self._observed, self._publish_again)
+        self.stray_data = StrayData(
+            node, lambda: cluster.replica.state, self._observed, self._publish_again, clock.wall
+        )
         self.early = None if docker is None else EarlyCreation(node, lambda: cluster.replica.state, docker, builder)
         machine = Reconciler(node, config.reconciler, context.rng(), finished)
         self.reconciler = ReconcilerDriver(machine, runtimes, self, clock, config.reconciler, attached.launch)
@@ -134,6 +136,7 @@ class ReplicaRunner:
         match effect:
             case StartProbes():
                 self._begin_probation(effect)
+                self.stray_data.note_start(effect.allocation, effect.spec)
                 (self._start_probes if effect.spec.postgres is None else self._start_member)(effect)
             case StopProbes():
                 self.members.stop(effect.allocation)
@@ -144,6 +147,7 @@ class ReplicaRunner:
                 self.singletons.on_status(effect.status)
             case StatusDropped():
                 self.probation.forget(effect.allocation)
+                self.stray_data.forget(effect.allocation)
                 self._without_shell.discard(effect.allocation)
                 self._observed.drop_status(effect.allocation)
                 self._cluster.membership.drop_status(effect.allocation)

@@ -23,10 +23,13 @@ from consensus.state.cluster import ClusterState
 from node.core.observed_state import ObservedTable
 from node.runtime.docker import DockerRuntime
 from node.runtime.docker.container.own_files import OwnFile
+from node.workloads.port_openings import PortOpenings
 from orca.errors import OrcaError
 from orca.model.allocation import AllocationStatus, Phase
+from orca.model.connectivity import joined_namespaces
 from orca.model.ids import AllocationId, NodeId
 from orca.model.spec import RuntimeKind, ServiceSpec
+from orca.model.units import WallMs
 
 CHECK_S: Final = 5.0
 DIRECTORIES_MAX: Final = 3
@@ -34,7 +37,7 @@ DIRECTORIES_MAX: Final = 3
 _IDLE_FACTOR: Final = 100
 """After a search, the node pauses for this many times as long as that took."""
 START_MARGIN_MS: Final = 10_000
-"""A start lasts at least this long on either side of the time at which the node noticed it.
+"""A start lasts this long on either side of the time at which the node noticed it, unless the app listens earlier.
 
 Without a health check, a replica is ready at once, although its entrypoint may still be writing its configuration.
 """
@@ -48,13 +51,18 @@ _TRANSIENT_NAME: Final = re.compile(
 )
 
 
-def stray_directories(files: Iterable[OwnFile], status: AllocationStatus, disposable: Iterable[str]) -> tuple[str, ...]:
-    """Return the directories in which a ready replica has data. No I/O."""
+def stray_directories(
+    files: Iterable[OwnFile], status: AllocationStatus, disposable: Iterable[str], opened_at_ms: WallMs | None
+) -> tuple[str, ...]:
+    """Return the directories in which a ready replica has data. It has listened since `opened_at_ms`. No I/O."""
     if status.started_at_ms is None or status.ready_since_ms is None:
         return ()
     start_began_ms = status.started_at_ms - START_MARGIN_MS
     ready_ms = min(status.ready_since_ms, status.started_at_ms + _START_MS_MAX)
-    start_ended_ms = max(ready_ms, status.started_at_ms + START_MARGIN_MS)
+    entrypoint_ended_ms = status.started_at_ms + START_MARGIN_MS
+    if opened_at_ms is not None:
+        entrypoint_ended_ms = min(entrypoint_ended_ms, opened_at_ms)
+    start_ended_ms = max(ready_ms, entrypoint_ended_ms)
     ignored_places = (*_TRANSIENT_PLACES, *disposable)
 
     counts: Counter[PurePosixPath] = Counter()
@@ -100,15 +108,32 @@ class StrayData:
         state: Callable[[], ClusterState],
         observed: ObservedTable,
         changed: Callable[[AllocationId], None],
+        wall: Callable[[], WallMs],
     ) -> None:
         self._node = node
         self._state = state
         self._observed = observed
         self._changed = changed
+        self._openings = PortOpenings(wall, watch_s=START_MARGIN_MS / 1000)
         self.directories: dict[AllocationId, tuple[str, ...]] = {}
+
+    def note_start(self, allocation: AllocationId, spec: ServiceSpec) -> None:
+        """Note that a replica has just started."""
+        # A container that shares another's network would seem to listen from its first moment.
+        if _is_watched(spec) and "network" not in joined_namespaces(spec):
+            self._openings.begin(allocation)
+
+    def forget(self, allocation: AllocationId) -> None:
+        """Note that a replica has been removed."""
+        self._openings.forget(allocation)
 
     async def run(self, docker: DockerRuntime) -> None:
         """Run until cancelled."""
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._openings.run, docker)
+            await self._search(docker)
+
+    async def _search(self, docker: DockerRuntime) -> None:
         while True:
             began_at = trio.current_time()
             allocations = list(self._state().allocation_table.of_node(self._node))
@@ -128,7 +153,9 @@ class StrayData:
 
         found: tuple[str, ...] = ()
         if record.spec.failover is not None and _is_watched(record.spec):
-            found = stray_directories(await docker.own_files(allocation), status, record.spec.failover.disposable)
+            files = await docker.own_files(allocation)
+            opened_at_ms = self._openings.opened_at_ms.get(allocation)
+            found = stray_directories(files, status, record.spec.failover.disposable, opened_at_ms)
         if found != self.directories.get(allocation, ()):
             self.directories[allocation] = found
             self._changed(allocation)

@@ -16,7 +16,7 @@ from datetime import UTC, datetime
 import pytest
 
 from tests.support import tour
-from tests.support.apps.failover import failover_view, wait_for_protection, wait_until_started
+from tests.support.apps.failover import failover_view, wait_for_protection
 from tests.support.apps.small_projects import FileStore
 from tests.support.hosts.cluster import member_state, running_cluster, wait_for
 from tests.support.hosts.engines import current_docker
@@ -369,7 +369,7 @@ def test_files_outside_the_volumes_are_named_before_a_move_until_they_are_called
     assert "outside its volumes" not in cluster.orca("status").out, "what it has in /tmp is no data"
 
     def write_outside():
-        wait_until_started(cluster, "files/app")
+        wait_for(lambda: files.post(owner, "first", [b"x"]).status == 201, "the app serves")
         cluster.orca("exec", "files/app", "--", "sh", "-c", "mkdir -p /srv/orders; echo 1 >/srv/orders/1")
         wait_for(lambda: "/srv/orders" in cluster.orca("status").out, "the status names the directory")
 

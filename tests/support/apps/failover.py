@@ -8,7 +8,6 @@ import threading
 import time
 
 from node.app_data.pool import content_digest
-from node.workloads.stray_data import START_MARGIN_MS
 from tests.support.hosts.cluster import wait_for
 from tests.support.waiting import pause
 
@@ -57,13 +56,6 @@ def wait_for_protection(site):
     except AssertionError as error:
         error.add_note(str(failover_view(site)))
         raise
-
-
-def wait_until_started(cluster, service):
-    """Wait until a file that the service writes no longer counts as one that every start writes."""
-    cluster.ready_replicas(service)
-    started_ms = max(replica["started_at_ms"] or 0 for replica in cluster.service(service)["allocations"])
-    wait_for(lambda: time.time() * 1000 > started_ms + START_MARGIN_MS, f"the start of {service} is over")
 
 
 def make_owner(site, host):

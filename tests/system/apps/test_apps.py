@@ -12,7 +12,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from tests.support.apps.failover import failover_view, make_owner, wait_for_protection, wait_until_started
+from tests.support.apps.failover import failover_view, make_owner, wait_for_protection
 from tests.support.hosts.cluster import running_cluster, wait_for
 from tests.support.hosts.engines import current_docker
 from tests.support.waiting import pause
@@ -191,7 +191,6 @@ def test_status_reports_data_outside_the_volumes_only_for_listed_apps(cluster, g
     control = group.control
     assert wait_for_protection(control) is cluster.hosts[0]
     control.client.write_some(group.control_address())
-    wait_until_started(cluster, f"control/{control.app.service}")
     control.orca("exec", f"control/{control.app.service}", "--", "sh", "-c", "echo order >/srv/order")
     wait_for(lambda: is_reported(control), "the control's file is reported")
     assert "outside its volumes, in /srv" in status_text(cluster)

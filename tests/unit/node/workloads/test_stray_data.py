@@ -20,8 +20,8 @@ STATUS = AllocationStatus(
 )
 
 
-def found(*paths, at_ms=LATER_MS, size_bytes=1, status=STATUS, disposable=()):
-    return stray_directories([OwnFile(path, size_bytes, at_ms) for path in paths], status, disposable)
+def found(*paths, at_ms=LATER_MS, size_bytes=1, status=STATUS, disposable=(), opened_at_ms=None):
+    return stray_directories([OwnFile(path, size_bytes, at_ms) for path in paths], status, disposable, opened_at_ms)
 
 
 @pytest.mark.parametrize(
@@ -52,9 +52,17 @@ def test_entrypoint_may_still_write_although_a_replica_without_a_health_check_is
     assert found("/etc/app/generated.conf", at_ms=STARTED_MS + after_ms, status=ready_at_once) == directories
 
 
+@pytest.mark.parametrize(("after_ms", "directories"), [(1900, ()), (2100, ("/srv/orders",))])
+def test_what_an_app_writes_once_it_listens_is_data_even_in_its_first_seconds(after_ms, directories):
+    ready_at_once = replace(STATUS, ready_since_ms=STARTED_MS + 300)
+    at_ms = STARTED_MS + after_ms
+    assert found("/srv/orders/1", at_ms=at_ms, status=ready_at_once, opened_at_ms=STARTED_MS + 2000) == directories
+
+
 def test_restart_of_the_daemon_does_not_hide_data():
-    adopted = replace(STATUS, ready_since_ms=STARTED_MS + 86_400_000)
-    assert found("/app/db", at_ms=STARTED_MS + 3_600_000, status=adopted) == ("/app",)
+    adopted_ms = STARTED_MS + 86_400_000
+    adopted = replace(STATUS, ready_since_ms=adopted_ms)
+    assert found("/app/db", at_ms=STARTED_MS + 3_600_000, status=adopted, opened_at_ms=adopted_ms) == ("/app",)
 
 
 def test_empty_and_disposable_files_are_not_data():
