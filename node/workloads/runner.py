@@ -115,7 +115,7 @@ class ReplicaRunner:
         self._without_shell: set[AllocationId] = set()
         self.probation = Probation(self._publish_again)
         self.stray_data = StrayData(
-            node, lambda: cluster.replica.state, self._observed, self._publish_again, clock.wall
+            node, lambda: cluster.replica.state, self._observed, self._publish_again, clock.wall, context.environment
         )
         self.early = None if docker is None else EarlyCreation(node, lambda: cluster.replica.state, docker, builder)
         machine = Reconciler(node, config.reconciler, context.rng(), finished)

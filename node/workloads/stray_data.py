@@ -23,9 +23,11 @@ from consensus.state.cluster import ClusterState
 from node.core.observed_state import ObservedTable
 from node.runtime.docker import DockerRuntime
 from node.runtime.docker.container.own_files import OwnFile
+from node.store.lmdb_environment import Environment
+from node.store.start_ends import load_start_ends, save_start_ends
 from node.workloads.port_openings import PortOpenings
-from orca.errors import OrcaError
-from orca.model.allocation import AllocationStatus, Phase
+from orca.errors import OrcaError, StoreFullError
+from orca.model.allocation import Phase
 from orca.model.connectivity import joined_namespaces
 from orca.model.ids import AllocationId, NodeId
 from orca.model.spec import RuntimeKind, ServiceSpec
@@ -42,7 +44,7 @@ START_MARGIN_MS: Final = 10_000
 Without a health check, a replica is ready at once, although its entrypoint may still be writing its configuration.
 """
 _START_MS_MAX: Final = 120_000
-"""After a restart of the daemon, `ready_since_ms` is the time of that restart, and not the end of the start."""
+"""If the daemon has not seen a start, `ready_since_ms` is the time at which it adopted the replica."""
 _PATH_LENGTH_MAX: Final = 200
 
 _TRANSIENT_PLACES: Final = ("/run", "/var/run", "/var/lock", "/var/spool/cron")
@@ -51,18 +53,20 @@ _TRANSIENT_NAME: Final = re.compile(
 )
 
 
-def stray_directories(
-    files: Iterable[OwnFile], status: AllocationStatus, disposable: Iterable[str], opened_at_ms: WallMs | None
-) -> tuple[str, ...]:
-    """Return the directories in which a ready replica has data. It has listened since `opened_at_ms`. No I/O."""
-    if status.started_at_ms is None or status.ready_since_ms is None:
-        return ()
-    start_began_ms = status.started_at_ms - START_MARGIN_MS
-    ready_ms = min(status.ready_since_ms, status.started_at_ms + _START_MS_MAX)
-    entrypoint_ended_ms = status.started_at_ms + START_MARGIN_MS
+def end_of_start(started_at_ms: WallMs, ready_since_ms: WallMs, opened_at_ms: WallMs | None) -> WallMs:
+    """Return when the start of a ready replica ends. It has listened since `opened_at_ms`."""
+    ready_ms = min(ready_since_ms, started_at_ms + _START_MS_MAX)
+    entrypoint_ended_ms = started_at_ms + START_MARGIN_MS
     if opened_at_ms is not None:
         entrypoint_ended_ms = min(entrypoint_ended_ms, opened_at_ms)
-    start_ended_ms = max(ready_ms, entrypoint_ended_ms)
+    return WallMs(max(ready_ms, entrypoint_ended_ms))
+
+
+def stray_directories(
+    files: Iterable[OwnFile], disposable: Iterable[str], started_at_ms: WallMs, start_ended_ms: WallMs
+) -> tuple[str, ...]:
+    """Return the directories in which a replica has data. No I/O."""
+    start_began_ms = started_at_ms - START_MARGIN_MS
     ignored_places = (*_TRANSIENT_PLACES, *disposable)
 
     counts: Counter[PurePosixPath] = Counter()
@@ -109,11 +113,15 @@ class StrayData:
         observed: ObservedTable,
         changed: Callable[[AllocationId], None],
         wall: Callable[[], WallMs],
+        environment: Environment,
     ) -> None:
         self._node = node
         self._state = state
         self._observed = observed
         self._changed = changed
+        self._wall = wall
+        self._environment = environment
+        self._start_ends = load_start_ends(environment)
         self._openings = PortOpenings(wall, watch_s=START_MARGIN_MS / 1000)
         self.directories: dict[AllocationId, tuple[str, ...]] = {}
 
@@ -150,15 +158,36 @@ class StrayData:
         record = None if status is None else self._state().services.get(status.service)
         if status is None or record is None or status.phase is not Phase.RUNNING or not status.is_ready:
             return
+        if status.started_at_ms is None or status.ready_since_ms is None:
+            return
 
         found: tuple[str, ...] = ()
         if record.spec.failover is not None and _is_watched(record.spec):
+            start_ended_ms = await self._start_end(allocation, status.started_at_ms, status.ready_since_ms)
             files = await docker.own_files(allocation)
-            opened_at_ms = self._openings.opened_at_ms.get(allocation)
-            found = stray_directories(files, status, record.spec.failover.disposable, opened_at_ms)
+            found = stray_directories(files, record.spec.failover.disposable, status.started_at_ms, start_ended_ms)
         if found != self.directories.get(allocation, ()):
             self.directories[allocation] = found
             self._changed(allocation)
+
+    async def _start_end(self, allocation: AllocationId, started_at_ms: WallMs, ready_since_ms: WallMs) -> WallMs:
+        """Return when the present run's start ends, and store that once it is past.
+
+        A replica becomes ready again after a failed health check and after a restart of the daemon. That must not
+        extend its start, or what clients have stored meanwhile would no longer be reported.
+        """
+        stored_ms = self._start_ends.get(allocation)
+        if stored_ms is not None and stored_ms >= started_at_ms:
+            return stored_ms
+
+        ended_ms = end_of_start(started_at_ms, ready_since_ms, self._openings.opened_at_ms.get(allocation))
+        if ended_ms <= self._wall():
+            present = set(self._state().allocation_table.of_node(self._node))
+            self._start_ends = {one: end_ms for one, end_ms in self._start_ends.items() if one in present}
+            self._start_ends[allocation] = ended_ms
+            with suppress(StoreFullError):  # the search goes on with the time that is in memory
+                await save_start_ends(self._environment, self._start_ends)
+        return ended_ms
 
 
 def _is_watched(spec: ServiceSpec) -> bool:

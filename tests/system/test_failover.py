@@ -16,7 +16,7 @@ from datetime import UTC, datetime
 import pytest
 
 from tests.support import tour
-from tests.support.apps.failover import failover_view, wait_for_protection
+from tests.support.apps.failover import failover_view, restart_daemon, wait_for_protection
 from tests.support.apps.small_projects import FileStore
 from tests.support.hosts.cluster import member_state, running_cluster, wait_for
 from tests.support.hosts.engines import current_docker
@@ -378,7 +378,9 @@ def test_files_outside_the_volumes_are_named_before_a_move_until_they_are_called
         return {start for start in cluster.container_starts() if start[0].startswith("/orca-files-app-")}
 
     write_outside()
-    assert "/srv/orders" in cluster.operator.orca("doctor").out
+    restart_daemon(owner)
+    wait_for(lambda: "/srv/orders" in owner.orca("status").out, "the restarted daemon finds the directory too")
+    wait_for(lambda: "/srv/orders" in cluster.operator.orca("doctor").out, "the doctor names the directory")
     assert "/srv/orders" in cluster.orca("drain", owner.name).err
     cluster.orca("undrain", owner.name)
 

@@ -1,6 +1,9 @@
 """Which files outside the volumes count as data, and who is told about them."""
 
+from types import SimpleNamespace
+
 import pytest
+import trio
 from msgspec.structs import replace
 
 from consensus.scheduler.forecast import Forecast
@@ -8,7 +11,10 @@ from consensus.verdict.views import views_with_protection
 from node.app_data.endpoints.switchover import switchover_plan
 from node.monitoring.doctor.project_checks import stray_data_findings
 from node.runtime.docker.container.own_files import OwnFile
-from node.workloads.stray_data import stray_directories
+from node.store.data_directory import DataDirectory
+from node.store.lmdb_environment import Environment
+from node.store.transaction import Database
+from node.workloads.stray_data import StrayData, end_of_start, stray_directories
 from orca.model.allocation import AllocationStatus
 from orca.model.postgres import SwitchoverRequest
 from tests.support.consensus.scheduler.failover_world import FailoverWorld
@@ -20,8 +26,39 @@ STATUS = AllocationStatus(
 )
 
 
+@pytest.fixture
+def environment(tmp_path):
+    with DataDirectory.open(tmp_path / "data") as directory, Environment.open(directory) as opened:
+        yield opened
+
+
 def found(*paths, at_ms=LATER_MS, size_bytes=1, status=STATUS, disposable=(), opened_at_ms=None):
-    return stray_directories([OwnFile(path, size_bytes, at_ms) for path in paths], status, disposable, opened_at_ms)
+    files = [OwnFile(path, size_bytes, at_ms) for path in paths]
+    start_ended_ms = end_of_start(status.started_at_ms, status.ready_since_ms, opened_at_ms)
+    return stray_directories(files, disposable, status.started_at_ms, start_ended_ms)
+
+
+async def found_by_new_daemon(environment, files, **times):
+    """Start the search on a node whose store is `environment`, and return its first report."""
+    world = FailoverWorld.running(schema=5)
+    (status,) = world.statuses.values()
+    observed = SimpleNamespace(statuses={status.allocation: replace(status, **times)})
+    has_reported = trio.Event()
+    now_ms = times["ready_since_ms"] + 60_000
+    search = StrayData(
+        status.node, lambda: world.state, observed, lambda _: has_reported.set(), lambda: now_ms, environment
+    )
+
+    async def own_files(_allocation):
+        await trio.lowlevel.checkpoint()
+        return files
+
+    with trio.fail_after(60):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(search.run, SimpleNamespace(own_files=own_files))
+            await has_reported.wait()
+            nursery.cancel_scope.cancel()
+    return search.directories[status.allocation]
 
 
 @pytest.mark.parametrize(
@@ -59,7 +96,30 @@ def test_what_an_app_writes_once_it_listens_is_data_even_in_its_first_seconds(af
     assert found("/srv/orders/1", at_ms=at_ms, status=ready_at_once, opened_at_ms=STARTED_MS + 2000) == directories
 
 
-def test_restart_of_the_daemon_does_not_hide_data():
+async def test_restart_of_the_daemon_does_not_hide_what_clients_stored_right_after_the_start(environment):
+    files = [OwnFile("/etc/app/generated.conf", 1, READY_MS), OwnFile("/srv/orders/1", 1, LATER_MS)]
+    for ready_ms in (READY_MS, READY_MS + 86_400_000):
+        directories = await found_by_new_daemon(environment, files, started_at_ms=STARTED_MS, ready_since_ms=ready_ms)
+        assert directories == ("/srv/orders",)
+
+
+async def test_next_run_of_a_container_has_a_start_of_its_own(environment):
+    for later_by_ms in (0, 86_400_000):
+        started_ms, ready_ms = STARTED_MS + later_by_ms, READY_MS + later_by_ms
+        files = [OwnFile("/etc/app/generated.conf", 1, ready_ms), OwnFile("/srv/orders/1", 1, LATER_MS)]
+        directories = await found_by_new_daemon(environment, files, started_at_ms=started_ms, ready_since_ms=ready_ms)
+        assert directories == ("/srv/orders",)
+
+
+@pytest.mark.parametrize("record", [b"\xc1", b"\x90", b"\x81\xa2\xff\xfe\x01"], ids=["garbage", "list", "no UTF-8"])
+async def test_damaged_record_of_starts_does_not_stop_the_search(environment, record):
+    await environment.write(lambda view: view.put(Database.LOCAL, b"start-ends", record))
+    files = [OwnFile("/srv/orders/1", 1, LATER_MS)]
+    directories = await found_by_new_daemon(environment, files, started_at_ms=STARTED_MS, ready_since_ms=READY_MS)
+    assert directories == ("/srv/orders",)
+
+
+def test_start_that_no_daemon_has_recorded_does_not_last_until_the_replica_is_adopted():
     adopted_ms = STARTED_MS + 86_400_000
     adopted = replace(STATUS, ready_since_ms=adopted_ms)
     assert found("/app/db", at_ms=STARTED_MS + 3_600_000, status=adopted, opened_at_ms=adopted_ms) == ("/app",)
