@@ -44,8 +44,18 @@ def emulate(python):
     return python
 
 
+def compile_natively(release, scratch):
+    """Write the bytecode of `release`, which is the same on every processor.
+
+    An emulated Python takes minutes for that on a busy machine.
+    """
+    native_python = unpack_release(PLATFORM, scratch)
+    subprocess.run([native_python, "-I", "-m", "compileall", "-q", release / "lib"], check=True)
+
+
 def test_arm_node_joins_an_x86_node_and_serves_its_module(tmp_path):
     python = emulate(unpack_release("linux-aarch64", tmp_path / "release"))
+    compile_natively(tmp_path / "release", tmp_path / "native")
     with running_cluster(1) as cluster:
         (x86,) = cluster.nodes
         arm = ArmPeer(tmp_path, name="arm", python=python, peers=(x86.address,), token=x86.make_token())
