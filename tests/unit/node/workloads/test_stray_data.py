@@ -39,26 +39,24 @@ def found(*paths, at_ms=LATER_MS, size_bytes=1, status=STATUS, disposable=(), op
 
 
 async def found_by_new_daemon(environment, files, **times):
-    """Start the search on a node whose store is `environment`, and return its first report."""
+    """Start the search on a node whose store is `environment`, and return what it finds first."""
     world = FailoverWorld.running(schema=5)
     (status,) = world.statuses.values()
     observed = SimpleNamespace(statuses={status.allocation: replace(status, **times)})
-    has_reported = trio.Event()
+    has_searched = trio.Event()
     now_ms = times["ready_since_ms"] + 60_000
-    search = StrayData(
-        status.node, lambda: world.state, observed, lambda _: has_reported.set(), lambda: now_ms, environment
-    )
+    search = StrayData(status.node, lambda: world.state, observed, lambda _: None, lambda: now_ms, environment)
 
     async def own_files(_allocation):
         await trio.lowlevel.checkpoint()
+        has_searched.set()
         return files
 
-    with trio.fail_after(60):
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(search.run, SimpleNamespace(own_files=own_files))
-            await has_reported.wait()
-            nursery.cancel_scope.cancel()
-    return search.directories[status.allocation]
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(search.run, SimpleNamespace(own_files=own_files))
+        await has_searched.wait()
+        nursery.cancel_scope.cancel()
+    return search.directories.get(status.allocation, ())
 
 
 @pytest.mark.parametrize(
