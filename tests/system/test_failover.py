@@ -378,9 +378,10 @@ def test_files_outside_the_volumes_are_named_before_a_move_until_they_are_called
         return {start for start in cluster.container_starts() if start[0].startswith("/orca-files-app-")}
 
     write_outside()
+    assert "/srv/orders" in cluster.operator.orca("doctor").out
     restart_daemon(owner)
     wait_for(lambda: "/srv/orders" in owner.orca("status").out, "the restarted daemon finds the directory too")
-    wait_for(lambda: "/srv/orders" in cluster.operator.orca("doctor").out, "the doctor names the directory")
+    wait_for(lambda: "/srv/orders" in cluster.orca("status").out, "the cluster learns of it again")
     assert "/srv/orders" in cluster.orca("drain", owner.name).err
     cluster.orca("undrain", owner.name)
 
