@@ -16,7 +16,3 @@
 A *term* has at most one leader. An *epoch* is an incarnation of the Raft group: it increases when an operator forces a
 new quorum from one survivor. Logs of different epochs are divergent histories and are never merged.
 """
-
-from orca import compat
-
-compat.install()

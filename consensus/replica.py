@@ -7,7 +7,7 @@ applied by `apply_entries` when `Apply` is *performed*, not when Raft emits it.
 """
 
 from collections.abc import Callable, Iterable
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import Final, TypeAlias
 
 import msgspec
 from msgspec.structs import replace
@@ -51,7 +51,6 @@ from consensus.state.commands import Command, decode_command, encode_command
 from consensus.state.commands.spec_credentials import EncryptRevisions
 from consensus.state.schema_gates import SchemaGate
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
-from orca import compat
 from orca.clock_rng_ids import IdSource, Rng
 from orca.model.ids import LogIndex, NodeId, ServiceId
 from orca.model.units import Instant, WallMs
@@ -348,10 +347,3 @@ __all__ = [
     "SnapshotTaken",
     "Tick",
 ]
-
-
-if not TYPE_CHECKING:
-    __getattr__ = compat.renamed(__name__)
-
-
-compat.alias_methods(__name__)

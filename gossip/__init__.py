@@ -10,7 +10,3 @@ memberlist and Serf so that a real Serf agent can be a member. The view is event
 - `driver` performs the effects over UDP and TCP.
 - `rpc` serves the Serf RPC protocol for the `serf` CLI, and is also a client for when a real agent is the backend.
 """
-
-from orca import compat
-
-compat.install()

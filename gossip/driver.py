@@ -28,7 +28,6 @@ from gossip.events import (
     Tick,
 )
 from gossip.swim_and_serf_messages import Address, StreamMessage
-from orca import compat
 from orca.clock_rng_ids import Clock
 from orca.errors import AddressInUseError, InvalidConfigError, NodeUnreachableError
 from orca.model.units import Instant
@@ -376,6 +375,3 @@ def _to_address(name: tuple[object, ...]) -> Address:
 
 
 __all__ = ["GossipDriver", "GossipSockets", "IoEffect", "Machine", "open_sockets", "resolve_seed", "split_host_port"]
-
-
-compat.alias_methods(__name__)

@@ -12,14 +12,13 @@ synchronous callbacks, which must not block or raise. Async calls have their own
 """
 
 from collections.abc import Callable, Mapping, Sequence
-from typing import TYPE_CHECKING, Protocol, TypeAlias
+from typing import Protocol, TypeAlias
 
 import msgspec
 
 from gossip.serf.effects import KeyOperation, KeyReport
 from gossip.serf.member_table import MemberStatus, StatusChange
 from gossip.swim_and_serf_messages import Address, Filter
-from orca import compat
 
 __all__ = [
     "Acked",
@@ -168,7 +167,3 @@ class Membership(Protocol):
         The report lists the members that failed. Raises InvalidRequestError if the cluster is not encrypted.
         """
         ...
-
-
-if not TYPE_CHECKING:
-    __getattr__ = compat.renamed(__name__)

@@ -12,7 +12,3 @@ Its packages form layers. A package may import only from lower layers (enforced 
 8. `store`, `mesh`, `runtime`, `api`: storage, node-to-node transport, Docker and WebAssembly, the HTTP server.
 9. `core`: shared types and helpers.
 """
-
-from orca import compat
-
-compat.install()

@@ -8,11 +8,10 @@ import enum
 import re
 from base64 import b64decode
 from ipaddress import IPv4Network, ip_address, ip_network
-from typing import TYPE_CHECKING, Final, Literal
+from typing import Final, Literal
 
 import msgspec
 
-from orca import compat
 from orca.errors import UNREADABLE, InvalidConfigError, Problem
 from orca.model.allowed_hosts import parse_rule
 from orca.model.backup import BackupSection
@@ -738,7 +737,3 @@ def _allowed(message: str) -> str:
             break
         table = kind
     return f"the keys {', '.join(table.__struct_encode_fields__)}"
-
-
-if not TYPE_CHECKING:
-    __getattr__ = compat.renamed(__name__)

@@ -17,4 +17,4 @@
 `tests/recorded` holds each release's messages and checks the current code against them.
 """
 
-VERSION = "0.6.0"
+VERSION = "0.7.0"

@@ -18,7 +18,3 @@
 
 A failure prints its seed and the replay command. Only `__main__` and `bench` use real clocks, files or the environment.
 """
-
-from orca import compat
-
-compat.install()

@@ -17,8 +17,6 @@ Staleness. The leader knows every commit, so its age is 0. A voter is as old as 
 reader's age is the age that its source last reported, plus the time since.
 """
 
-from typing import TYPE_CHECKING
-
 from consensus.feed.cursor import Cursor, Source
 from consensus.feed.log_source import LocalLog, fed_for_s, is_fed
 from consensus.feed.messages import (
@@ -33,7 +31,6 @@ from consensus.feed.messages import (
     encode_feed,
 )
 from consensus.feed.reader import FeedReader, FeedUpdate, Install, Learn
-from orca import compat
 
 __all__ = [
     "Committed",
@@ -58,7 +55,3 @@ __all__ = [
     "fed_for_s",
     "is_fed",
 ]
-
-
-if not TYPE_CHECKING:
-    __getattr__ = compat.renamed(__name__)

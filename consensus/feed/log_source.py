@@ -1,11 +1,10 @@
 """The local log as a feed source, and whether this node needs to follow a feed itself."""
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from consensus.log_store_interface import Entry, Snapshot
 from consensus.raft import RaftMachine
-from orca import compat
 from orca.model.ids import LogIndex, Term
 from orca.model.units import Instant
 
@@ -59,7 +58,3 @@ def fed_for_s(raft: RaftMachine, now: Instant) -> float:
     if raft.is_leader or raft.leader_contact_at is None:
         return LEADER_SILENCE_S
     return max(RECHECK_S, raft.leader_contact_at + LEADER_SILENCE_S - now)
-
-
-if not TYPE_CHECKING:
-    __getattr__ = compat.renamed(__name__)

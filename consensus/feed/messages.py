@@ -1,12 +1,11 @@
 """Feed messages and their encoding."""
 
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TypeAlias
 
 import msgspec
 
 from consensus.log_store_interface import Entry, SnapshotMeta
 from consensus.raft.log_outline import LogOutline
-from orca import compat
 from orca.errors import UNREADABLE, PeerProtocolError
 from orca.model.ids import LogIndex, NodeId, Term
 
@@ -86,7 +85,3 @@ def decode_feed(payload: bytes) -> FeedMessage:
         return _decoder.decode(payload)
     except UNREADABLE as error:
         raise PeerProtocolError(f"invalid feed message from peer: {error}") from error
-
-
-if not TYPE_CHECKING:
-    __getattr__ = compat.renamed(__name__)

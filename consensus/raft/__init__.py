@@ -62,8 +62,6 @@ Not implemented: lease-based reads (§6.4.1; they trust clocks), joint consensus
 time-based batching (consecutive writes batch naturally).
 """
 
-from typing import TYPE_CHECKING
-
 from consensus.raft.config import RaftConfig
 from consensus.raft.effects import (
     Accepted,
@@ -111,7 +109,6 @@ from consensus.raft.messages import MESSAGE_BYTES_MAX, Message, decode_message, 
 from consensus.raft.peer_progress import PeerProgress, PeerState
 from consensus.raft.quorum_recovery import LogPosition, blank_write, epoch_number, next_epoch, recovery_write
 from consensus.raft.request_ids_and_rejections import ProposalId, ReadId, RejectReason
-from orca import compat
 
 __all__ = [
     "MESSAGE_BYTES_MAX",
@@ -169,7 +166,3 @@ __all__ = [
     "next_epoch",
     "recovery_write",
 ]
-
-
-if not TYPE_CHECKING:
-    __getattr__ = compat.renamed(__name__)

@@ -1,14 +1,13 @@
 """Effects that the Raft machine asks its driver to perform, in list order."""
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TypeAlias
 
 import msgspec
 
 from consensus.log_store_interface import Entry, HardState, LogWrite, Membership, Snapshot
 from consensus.raft.messages import Message
 from consensus.raft.request_ids_and_rejections import ProposalId, ReadId, RejectReason
-from orca import compat
 from orca.model.ids import LogIndex, NodeId, Term
 
 
@@ -198,7 +197,3 @@ def collect_write(
         commit_index=commit_index,
     )
     return before, write, list(effects[end:])
-
-
-if not TYPE_CHECKING:
-    __getattr__ = compat.renamed(__name__)

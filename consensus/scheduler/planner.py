@@ -5,7 +5,7 @@
 """
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import msgspec
 
@@ -34,7 +34,6 @@ from consensus.state.records import JobResult, RevisionRecord
 from consensus.state.replicated_data.lookup import GroupRecord
 from consensus.state.schema_gates import SchemaGate
 from consensus.state.volume_queries import describe_losses
-from orca import compat
 from orca.clock_rng_ids import IdSource
 from orca.model.allocation import TERMINAL_PHASES, Allocation, DesiredStatus
 from orca.model.core_api_view import RolloutState
@@ -477,7 +476,3 @@ def _preview_preemption(
 
 
 __all__ = ["Plan", "Planner", "explain", "make_plan", "place", "placement_blocker", "preview"]
-
-
-if not TYPE_CHECKING:
-    __getattr__ = compat.renamed(__name__)

@@ -1,7 +1,7 @@
 """Apply a command to the state. Total, deterministic, and the state's only writer."""
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Final, TypeAlias, get_args
+from typing import Any, Final, TypeAlias, get_args
 
 from consensus.state.cluster import (
     REQUEST_CHANGES_KEPT,
@@ -100,7 +100,6 @@ from consensus.state.handlers.volumes import apply_volume
 from consensus.state.request_ids import REUSED, is_reused, record_digest
 from consensus.state.schema import explain_lag, schema_of
 from consensus.state.schema_gates import SchemaGate
-from orca import compat
 from orca.model.ids import LogIndex, RequestId, StateRevision
 
 _Handler: TypeAlias = Callable[[ClusterState, StateRevision, Any], HandlerResult]
@@ -236,7 +235,3 @@ def _remember(state: ClusterState, request_id: RequestId, outcome: Outcome) -> N
 
 
 __all__ = ["REVISIONS_KEPT", "apply", "is_up_to_date"]
-
-
-if not TYPE_CHECKING:
-    __getattr__ = compat.renamed(__name__)

@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Iterator
 from ipaddress import IPv4Network
 from itertools import islice, pairwise
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import msgspec
 
@@ -52,7 +52,6 @@ from consensus.state.service_table import ServiceTable
 from consensus.state.transfer_records import LeftoverRecord, MoveRecord, StandbyRecord
 from consensus.state.update_records import UpdateRecord
 from consensus.state.volume_records import DataSettings, VolumeRecord
-from orca import compat
 from orca.model.allocation import Allocation, DesiredStatus
 from orca.model.custom_alert_rule import OwnRule
 from orca.model.ids import (
@@ -436,10 +435,3 @@ __all__ = [
     "ServiceRecord",
     "SilenceRecord",
 ]
-
-
-if not TYPE_CHECKING:
-    __getattr__ = compat.renamed(__name__)
-
-
-compat.alias_methods(__name__)

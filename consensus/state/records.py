@@ -5,12 +5,10 @@ of the tables is a consistent view of the whole state.
 """
 
 import enum
-from typing import TYPE_CHECKING
 
 import msgspec
 
 from consensus.state.repository_records import RepositoryRecord
-from orca import compat
 from orca.model.allocation import Allocation, Phase
 from orca.model.core_api_view import RolloutState, ServiceChange
 from orca.model.event import Severity
@@ -768,7 +766,3 @@ class OrderRecord(Record, frozen=True, kw_only=True):
     failures: int = 0
     failure: str = ""
     failed_at_ms: WallMs | None = None
-
-
-if not TYPE_CHECKING:
-    __getattr__ = compat.renamed(__name__)

@@ -39,12 +39,9 @@ If a quorum is permanently lost, an operator must force a new one from a survivo
 to.
 """
 
-from typing import TYPE_CHECKING
-
 from consensus.subgroup.candidates import Peer, RaftRole
 from consensus.subgroup.forced_quorum_checks import Objection, RecoveryStatus, objections, recovery_status
 from consensus.subgroup.voter_selection import Change, ChangeKind, SubgroupConfig, next_change, target_size
-from orca import compat
 
 __all__ = [
     "Change",
@@ -62,7 +59,3 @@ __all__ = [
     "standing_of",
     "target_size",
 ]
-
-
-if not TYPE_CHECKING:
-    __getattr__ = compat.renamed(__name__)

@@ -4,11 +4,9 @@ import enum
 import math
 from collections import Counter
 from collections.abc import Iterable
-from typing import TYPE_CHECKING
 
 import msgspec
 
-from orca import compat
 from orca.model.ids import NodeId
 
 
@@ -66,7 +64,3 @@ def suitability(peer: Peer, zones: Counter[str]) -> tuple[int, int, int, str]:
     stability = int(math.log2(1 + max(0.0, peer.alive_for_s) / 60))
     load = min(4, max(0, int(peer.load * 4)))
     return (zones[peer.zone], -stability, load, peer.node)
-
-
-if not TYPE_CHECKING:
-    __getattr__ = compat.renamed(__name__)

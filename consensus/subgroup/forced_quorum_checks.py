@@ -7,7 +7,7 @@ the greater (last term, last index) contains everything that the other knows to 
 """
 
 from collections.abc import Callable, Iterable
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import msgspec
 
@@ -15,7 +15,6 @@ from consensus.log_store_interface import Membership
 from consensus.raft import RaftMachine
 from consensus.raft.log_outline import LogOutline
 from consensus.raft.quorum_recovery import LogPosition, epoch_number
-from orca import compat
 from orca.model.ids import LogIndex, NodeId, Term
 from orca.model.units import Instant
 
@@ -106,7 +105,3 @@ def objections(
     return [Objection(message=message, is_final=True) for message in final] + [
         Objection(message=message) for message in other
     ]
-
-
-if not TYPE_CHECKING:
-    __getattr__ = compat.renamed(__name__)

@@ -8,12 +8,11 @@ Strings and bytes are written in the 2013 msgpack format (str8, bin), as Serf's 
 this module, also read the older raw family.
 """
 
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple, TypeAlias
 
 import msgpack
 
 from gossip.codec.go_msgpack import CodecError, Fields, as_fields, text, uint
-from orca import compat
 
 __all__ = [
     "AUTH_REQUIRED",
@@ -220,7 +219,3 @@ def decode_reply_header(value: object) -> ReplyHeader:
     if b"Seq" not in fields:
         raise CodecError("no_header", "expected a reply header, got a value without Seq")
     return ReplyHeader(uint(fields, b"Seq", 64), text(fields, b"Error", _ERROR_BYTES_MAX))
-
-
-if not TYPE_CHECKING:
-    __getattr__ = compat.renamed(__name__)

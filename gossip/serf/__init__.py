@@ -46,8 +46,6 @@ Not implemented: encrypted tags, protocol versions before memberlist 1 and Serf 
 role strings as tags), and Serf's snapshot file, which LMDB replaces.
 """
 
-from typing import TYPE_CHECKING
-
 from gossip.serf.config import SerfConfig
 from gossip.serf.effects import (
     ChangeMeta,
@@ -93,7 +91,6 @@ from gossip.serf.events import (
 from gossip.serf.machine import Serf, Stage
 from gossip.serf.member_table import MemberStatus, SerfMember, StatusChange
 from gossip.serf.queries import Identity
-from orca import compat
 
 __all__ = [
     "ChangeMeta",
@@ -143,7 +140,3 @@ __all__ = [
     "TagsChanged",
     "UserEventReceived",
 ]
-
-
-if not TYPE_CHECKING:
-    __getattr__ = compat.renamed(__name__)

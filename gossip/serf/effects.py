@@ -1,14 +1,13 @@
 """Effects and notifications of the Serf layer, in list order."""
 
 import enum
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TypeAlias
 
 import msgspec
 
 from gossip.effects import LogMessage
 from gossip.serf.member_table import SerfMember, StatusChange
 from gossip.swim_and_serf_messages import Address
-from orca import compat
 from orca.model.units import Instant
 
 
@@ -225,7 +224,3 @@ SerfEffect: TypeAlias = (
     | NameLost
     | LogMessage
 )
-
-
-if not TYPE_CHECKING:
-    __getattr__ = compat.renamed(__name__)

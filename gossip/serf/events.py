@@ -1,13 +1,12 @@
 """Requests from the node to the Serf layer. Peer messages arrive through the delegate methods instead."""
 
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TypeAlias
 
 import msgspec
 
 from gossip.events import Tick
 from gossip.serf.effects import KeyOperation, QueryKey
 from gossip.swim_and_serf_messages import Filter
-from orca import compat
 
 
 class EventRequested(msgspec.Struct, frozen=True, kw_only=True):
@@ -112,7 +111,3 @@ Request: TypeAlias = (
 )
 """Requests that the node makes while it is a member."""
 SerfEvent: TypeAlias = Tick | LifecycleEvent | Request
-
-
-if not TYPE_CHECKING:
-    __getattr__ = compat.renamed(__name__)

@@ -1,7 +1,7 @@
 """A peer connection on trio: runs a session over TLS and a handler for each incoming stream."""
 
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, Final, Protocol, assert_never
+from typing import Final, Protocol, assert_never
 
 import structlog
 import trio
@@ -37,7 +37,6 @@ from node.mesh.stream_purpose import Purpose
 from node.mesh.streams import MeshStream, error_of
 from node.mesh.tls_socket import TlsPipe
 from node.mesh.write_batching import BatchSizer
-from orca import compat
 from orca.errors import NodeUnreachableError, OrcaError
 from orca.model.ids import NodeId
 from orca.model.units import Instant
@@ -371,10 +370,3 @@ class Connection:
 
 
 __all__: Final = ["Connection", "ConnectionWatcher", "Serve", "UrgentSource", "now"]
-
-
-if not TYPE_CHECKING:
-    __getattr__ = compat.renamed(__name__)
-
-
-compat.alias_methods(__name__)

@@ -2,7 +2,7 @@
 
 from collections import deque
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import structlog
 import trio
@@ -10,7 +10,6 @@ import trio
 from node.mesh.connection import Connection
 from node.mesh.session import Ping
 from node.mesh.streams import MeshStream
-from orca import compat
 from orca.backoff import Backoff
 from orca.errors import ConflictError, NodeUnreachableError, OrcaError
 from orca.framing import encode_frame
@@ -222,10 +221,3 @@ class RaftLink:
 
 
 __all__: Final = ["CONNECT_TIMEOUT_S", "LINK_MESSAGES_MAX", "Peer", "RaftLink"]
-
-
-if not TYPE_CHECKING:
-    __getattr__ = compat.renamed(__name__)
-
-
-compat.alias_methods(__name__)

@@ -7,11 +7,10 @@ import zlib
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import IO, TYPE_CHECKING, Final, Protocol, TypeVar
+from typing import IO, Final, Protocol, TypeVar
 
 import pyrage
 
-from orca import compat
 from orca.backup.recovery_key import identity_in
 from orca.errors import UNREADABLE, ForbiddenError, InvalidRequestError, OrcaError
 
@@ -224,7 +223,3 @@ class _Watched:
     def begins_as_age(self) -> bool:
         """Whether the file has an age v1 header."""
         return self._begin.startswith(b"age-encryption.org/v1\n")
-
-
-if not TYPE_CHECKING:
-    __getattr__ = compat.renamed(__name__)

@@ -6,11 +6,10 @@ from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
 from functools import partial
 from pathlib import Path
-from typing import IO, TYPE_CHECKING, Final
+from typing import IO, Final
 
 import trio
 
-from orca import compat
 from orca.client.backup_repository import RepositoryCalls
 from orca.client.call_group import CallGroup, open_stream
 from orca.client.node_discovery import NodeAddress
@@ -117,7 +116,3 @@ class _PartialFile:
                 self._file.close()
             with suppress(OSError):
                 self._part.unlink(missing_ok=True)
-
-
-if not TYPE_CHECKING:
-    __getattr__ = compat.renamed(__name__)

@@ -1,10 +1,9 @@
 """Decode API responses and errors, independent of the transport. Does not import trio."""
 
-from typing import TYPE_CHECKING, Protocol, TypeVar
+from typing import Protocol, TypeVar
 
 import msgspec
 
-from orca import compat
 from orca.client.node_discovery import NodeAddress
 from orca.errors import (
     UNREADABLE,
@@ -106,7 +105,3 @@ def reason_of(error: OSError) -> str:
         inner = inner.exceptions[0]
     found = inner if isinstance(inner, OSError) else error
     return (found.strerror or str(found)).lower()
-
-
-if not TYPE_CHECKING:
-    __getattr__ = compat.renamed(__name__)

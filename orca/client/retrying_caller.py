@@ -2,11 +2,10 @@
 
 import contextlib
 from collections.abc import AsyncGenerator, AsyncIterator
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import trio
 
-from orca import compat
 from orca.client.liveness import SILENT, NodeSilentError
 from orca.client.node_discovery import NodeAddress
 from orca.client.responses import decode_error, lost, reason_of, unreachable
@@ -115,7 +114,3 @@ class Caller:
             except OSError as error:
                 raise unreachable(self._address, reason_of(error)) from error
             yield stream
-
-
-if not TYPE_CHECKING:
-    __getattr__ = compat.renamed(__name__)

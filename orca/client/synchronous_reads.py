@@ -7,11 +7,10 @@ client, but they never suspend, so they need no loop.
 import os
 import socket
 import time
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 import h11
 
-from orca import compat
 from orca.client.credentials import NO_CREDENTIALS, Credentials
 from orca.client.node_discovery import NodeAddress
 from orca.client.reads import NodeReads
@@ -162,7 +161,3 @@ def _left(deadline: float) -> float:
     if left_s <= 0:
         raise TimeoutError
     return left_s
-
-
-if not TYPE_CHECKING:
-    __getattr__ = compat.renamed(__name__)

@@ -2,12 +2,11 @@
 
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager
-from typing import TYPE_CHECKING, Final, Literal
+from typing import Final, Literal
 from urllib.parse import quote, unquote
 
 import msgspec
 
-from orca import compat
 from orca.client.call_group import ERROR_BYTES_MAX, CallGroup, open_stream
 from orca.client.node_discovery import NodeAddress
 from orca.client.reads import target_of
@@ -91,7 +90,3 @@ class VolumeCalls(CallGroup):
 
 def _path(project: ProjectName, volume: str) -> str:
     return f"/v1/volumes/{quote(project, safe='')}/{quote(volume, safe='')}"
-
-
-if not TYPE_CHECKING:
-    __getattr__ = compat.renamed(__name__)

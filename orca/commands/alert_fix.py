@@ -1,12 +1,11 @@
 """`orca alerts fix`: apply a safe remedy through the regular API and check whether it helped."""
 
 from collections.abc import Collection, Sequence
-from typing import TYPE_CHECKING, Final, assert_never
+from typing import Final, assert_never
 
 import msgspec
 import trio
 
-from orca import compat
 from orca.client import NodeClient
 from orca.commands.change_outcome import ChangeOutcome, finish
 from orca.commands.deploy import DeployInput, DeployOptions, deploy_services
@@ -94,7 +93,3 @@ async def wait_until_resolved(client: NodeClient, alert: str, timeout_s: float =
             await trio.sleep(POLL_S)
         return True
     return False
-
-
-if not TYPE_CHECKING:
-    __getattr__ = compat.renamed(__name__)

@@ -1,8 +1,5 @@
 """Resolve an alert by its ID or subject. No I/O."""
 
-from typing import TYPE_CHECKING
-
-from orca import compat
 from orca.commands.ambiguous_names import narrow
 from orca.errors import InvalidRequestError, NotFoundError
 from orca.model.alert import AlertsReply, AlertView
@@ -40,7 +37,3 @@ def _services(alert: AlertView) -> list[ServiceId]:
 
 def _short_names(alert: AlertView) -> list[str]:
     return [display_name(one) for one in _services(alert)]
-
-
-if not TYPE_CHECKING:
-    __getattr__ = compat.renamed(__name__)

@@ -16,8 +16,6 @@ from typing import Final
 
 import re2
 
-from orca import compat
-
 PATTERNS_MAX: Final = 5_000
 CHARACTERS_MAX: Final = 128 * 1024
 _MATCHER_BYTES_MAX: Final = 128 * 2**20
@@ -145,6 +143,3 @@ def _expression(pattern: str) -> str:
     if parts[-1] == "**":
         translated[-1] = ".*"
     return "".join(translated)
-
-
-compat.alias_methods(__name__)

@@ -1,11 +1,9 @@
 """`orca exec`: run a command in a replica."""
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING
 
 import msgspec
 
-from orca import compat
 from orca.client import NodeClient
 from orca.commands.name_resolution import resolve_replica
 from orca.commands.terminal_relay import Terminal as Terminal  # noqa: PLC0414 - exported
@@ -59,7 +57,3 @@ async def run_inside(
     ) as channel:
         entered()
         return await relay(channel, terminal, stdin=options.stdin, tty=options.tty)
-
-
-if not TYPE_CHECKING:
-    __getattr__ = compat.renamed(__name__)

@@ -7,11 +7,10 @@ in a traceback. Memory is bounded: at `KINDS_MAX` patterns, the less relevant ha
 
 import re
 from collections.abc import Callable, Iterable
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import msgspec
 
-from orca import compat
 from orca.model.core_api_view import LogRecord
 from orca.model.event import Severity
 from orca.model.ids import AllocationId, display_name
@@ -180,7 +179,3 @@ def severity_of(text: str) -> Severity:
     if _BAD.search(text) is not None:
         return Severity.ERROR
     return Severity.WARNING if _WORRYING.search(text) is not None else Severity.INFO
-
-
-if not TYPE_CHECKING:
-    __getattr__ = compat.renamed(__name__)

@@ -2,11 +2,10 @@
 
 import re
 from collections.abc import Iterable, Sequence
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TypeAlias
 
 import msgspec
 
-from orca import compat
 from orca.commands.ambiguous_names import narrow
 from orca.errors import AmbiguousNameError, InvalidRequestError, NotFoundError
 from orca.model.allocation import TERMINAL_PHASES, DesiredStatus
@@ -201,7 +200,3 @@ def _similar_names_hint(text: str, services: Sequence[ServiceView]) -> str:
     if close:
         return "did you mean " + " or ".join(by_short[name] for name in close) + "?"
     return "known services: " + ", ".join(names[:8]) + (" …" if len(names) > 8 else "")
-
-
-if not TYPE_CHECKING:
-    __getattr__ = compat.renamed(__name__)

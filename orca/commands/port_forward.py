@@ -3,11 +3,9 @@
 import socket
 import struct
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING
 
 import trio
 
-from orca import compat
 from orca.client import ExecChannel, NodeClient
 from orca.errors import InvalidRequestError, OrcaError
 from orca.model.ids import AllocationId
@@ -74,7 +72,3 @@ async def _pass_both_ways(near: trio.SocketStream, far: ExecChannel) -> None:
         nursery.cancel_scope.cancel()
     if problem is not None:
         raise problem
-
-
-if not TYPE_CHECKING:
-    __getattr__ = compat.renamed(__name__)

@@ -1,11 +1,9 @@
 """`orca ps`: list replicas."""
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
 import msgspec
 
-from orca import compat
 from orca.client.reads import NodeReads
 from orca.commands.name_resolution import expand_projects, resolve_services
 from orca.model.allocation import TERMINAL_PHASES, DesiredStatus
@@ -80,7 +78,3 @@ def replicas_of(
 
 def _is_stopped(replica: AllocationView) -> bool:
     return replica.desired is DesiredStatus.STOPPED and replica.phase in TERMINAL_PHASES
-
-
-if not TYPE_CHECKING:
-    __getattr__ = compat.renamed(__name__)

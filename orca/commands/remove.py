@@ -1,11 +1,10 @@
 """`orca rm`: remove services."""
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import trio
 
-from orca import compat
 from orca.client import NodeClient
 from orca.commands.change_outcome import ChangeOutcome, finish
 from orca.commands.name_resolution import resolve_services, slot_name
@@ -117,7 +116,3 @@ async def _wait_for_replicas(client: NodeClient, services: set[ServiceId], limit
 
 def _is_unobserved(replica: AllocationView) -> bool:
     return replica.silent_ms is not None or replica.is_unknown
-
-
-if not TYPE_CHECKING:
-    __getattr__ = compat.renamed(__name__)

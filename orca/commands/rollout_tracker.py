@@ -11,11 +11,10 @@ changed or removed the service, and records which replicas were unhealthy and wh
 import enum
 import math
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import msgspec
 
-from orca import compat
 from orca.model.allocation import TERMINAL_PHASES, DesiredStatus, Phase, PrepareProgress
 from orca.model.core_api_view import AllocationView, ChangeAction, RolloutState, ServiceChange, ServiceView
 from orca.model.ids import AllocationId, ServiceId, SpecRevision
@@ -380,7 +379,3 @@ def replica_change(replica: AllocationView) -> ReplicaChanged:
         restarts=replica.restarts,
         progress=replica.progress,
     )
-
-
-if not TYPE_CHECKING:
-    __getattr__ = compat.renamed(__name__)

@@ -2,12 +2,11 @@
 
 import math
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import msgspec
 import trio
 
-from orca import compat
 from orca.client import NodeClient
 from orca.commands.name_resolution import slot_name
 from orca.commands.progress import Reconnecting, Report, Waiting
@@ -171,7 +170,3 @@ async def _last_lines(client: NodeClient, failures: tuple[ServiceFailure, ...]) 
                     # A replica that never started has no logs. Do not mask the failure.
                     continue
     return {replica: texts for replica, texts in lines.items() if texts}
-
-
-if not TYPE_CHECKING:
-    __getattr__ = compat.renamed(__name__)

@@ -11,12 +11,11 @@ import re
 from collections import Counter
 from collections.abc import Callable, Iterable
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import msgspec
 import trio
 
-from orca import compat
 from orca.client import NodeClient
 from orca.client.api import fresh_request_id
 from orca.commands.deploy import DeployInput
@@ -255,7 +254,3 @@ def _stem(image: str) -> str:
     """Derive a name from an image: `web-app` for `ghcr.io/acme/Web_App:2`."""
     last = image.partition("@")[0].rpartition("/")[2].partition(":")[0]
     return re.sub(r"[^a-z0-9]+", "-", last.lower()).strip("-") or "image"
-
-
-if not TYPE_CHECKING:
-    __getattr__ = compat.renamed(__name__)

@@ -2,9 +2,8 @@
 
 import enum
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-from orca import compat
 from orca.client.reads import NodeReads, Query
 from orca.commands.name_resolution import OneReplica, resolve_target
 from orca.errors import InvalidRequestError
@@ -72,7 +71,3 @@ async def series_since(client: NodeReads, names: Sequence[str], since_s: float, 
     whole = {target.service.id for target in targets if not isinstance(target, OneReplica)}
     chosen = tuple(one for one in reply.series if one.service in whole or one.allocation in replicas)
     return SeriesReply(observation=reply.observation, step_s=reply.step_s, series=chosen, silent=reply.silent)
-
-
-if not TYPE_CHECKING:
-    __getattr__ = compat.renamed(__name__)

@@ -1,12 +1,11 @@
 """HTTP/1.1 server: one task per connection, one request at a time."""
 
 from collections.abc import AsyncIterator, Awaitable, Callable
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import Final, TypeAlias
 
 import h11
 import trio
 
-from orca import compat
 from orca.errors import InvalidRequestError, OrcaError, PayloadTooLargeError
 from orca.http.messages import Headers, HttpLimits, Reply, Request, Response, StreamResponse, Upgrade, error_response
 
@@ -345,7 +344,3 @@ class _PrefixedStream(trio.abc.Stream):
 
     async def aclose(self) -> None:
         await self._stream.aclose()
-
-
-if not TYPE_CHECKING:
-    __getattr__ = compat.renamed(__name__)

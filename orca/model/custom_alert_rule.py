@@ -4,11 +4,10 @@ import enum
 import math
 import re
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import msgspec
 
-from orca import compat
 from orca.model.core_api_view import Observation
 from orca.model.event import Severity
 from orca.model.ids import ProjectName, RequestId, ServiceId
@@ -159,7 +158,3 @@ def format_metric(metric: str, value: float) -> str:
             return f"{format_cpu(round(value))} cores"
         case _:
             return f"{value:.6g}"
-
-
-if not TYPE_CHECKING:
-    __getattr__ = compat.renamed(__name__)

@@ -4,11 +4,10 @@ A label records what started the run: `scheduled-by` (a cron or event trigger), 
 `deploy-job-of` (a rollout). Its value names the source.
 """
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import msgspec
 
-from orca import compat
 from orca.model.connectivity import joined_namespaces, without_identity
 from orca.model.ids import ServiceName
 from orca.model.ingress import IngressSpec
@@ -121,7 +120,3 @@ def job_of(base: ServiceSpec, name: ServiceName, labels: dict[str, str]) -> Serv
         deploy=DeploySpec(),
         depends_on=(),
     )
-
-
-if not TYPE_CHECKING:
-    __getattr__ = compat.renamed(__name__)

@@ -6,9 +6,8 @@ Secrets are used as `${secrets.NAME}` in `env`, as files (`FileSpec.secret`), an
 
 import re
 from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-from orca import compat
 from orca.model.ids import ProjectName, SecretId, display_name
 from orca.model.registry_credentials import LOGIN_PREFIX
 from orca.model.sources.variables import SECRET_SUFFIX
@@ -97,7 +96,3 @@ def missing_secret(spec: ServiceSpec, name: str) -> str:
         f"{display_name(spec.id)} uses the secret {name}, but neither project {spec.project} nor the cluster has it; "
         f"set it with `orca secrets set {spec.project}/{name}`"
     )
-
-
-if not TYPE_CHECKING:
-    __getattr__ = compat.renamed(__name__)

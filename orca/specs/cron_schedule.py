@@ -13,12 +13,11 @@ import re
 from collections.abc import Callable, Iterable, Iterator
 from datetime import UTC, date, datetime, time, timedelta
 from functools import lru_cache
-from typing import TYPE_CHECKING, Final
+from typing import Final
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 import msgspec
 
-from orca import compat
 from orca.model.ids import ServiceId, ServiceName, split_service_id
 from orca.model.spec import MissedRun, OverlapPolicy, ScheduleSpec, ServiceSpec
 from orca.model.units import WallMs
@@ -313,7 +312,3 @@ def find_schedule_faults(spec: ServiceSpec) -> Iterator[Fault]:
     longest = EVENT_NAME_CHARS_MAX if schedule.events else NAME_CHARS_MAX
     if len(spec.name) > longest:
         yield Fault("name", "the name is too long to derive run names from", f"at most {longest} characters")
-
-
-if not TYPE_CHECKING:
-    __getattr__ = compat.renamed(__name__)

@@ -5,11 +5,9 @@ required for a correct start; secret values are referenced, never generated.
 """
 
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import msgspec
-
-from orca import compat
 
 
 class Link(msgspec.Struct, frozen=True, kw_only=True):
@@ -282,7 +280,3 @@ CATALOG: Final[Mapping[str, KnownImage]] = {
 """Images by name, which also becomes the service name."""
 NAMES: Final[Mapping[str, str]] = {word: name for name, one in CATALOG.items() for word in (name, *one.also)}
 """Catalog key for every name and alternative name."""
-
-
-if not TYPE_CHECKING:
-    __getattr__ = compat.renamed(__name__)

@@ -6,9 +6,8 @@ A route inherits the ingress settings and overrides those that it sets. `false` 
 import ipaddress
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
-from orca import compat
 from orca.model.ids import ServiceName
 from orca.model.route_rules import AskSpec, RateSpec, RouteRules
 from orca.model.spec import ServiceSpec
@@ -215,7 +214,3 @@ def header_faults(path: str, name: str, value: str) -> Iterator[Fault]:
         yield Fault(path, f"header {shown(name)} is managed by the proxy", "another header")
     if len(value) > 8_192 or not value.isascii() or not (value.isprintable() and value == value.strip()):
         yield Fault(path, f"invalid value for header {shown(name)}", "one line of printable ASCII")
-
-
-if not TYPE_CHECKING:
-    __getattr__ = compat.renamed(__name__)

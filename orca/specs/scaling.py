@@ -2,9 +2,8 @@
 
 import re
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-from orca import compat
 from orca.model.scaling import IDLE_S, ScaleSpec
 from orca.model.spec import ServiceSpec
 from orca.specs.error_collector import Fault, shown
@@ -70,7 +69,3 @@ def find_scale_faults(spec: ServiceSpec) -> Iterator[Fault]:
     if spec.is_global or spec.is_job or spec.singleton is not None:
         kind = "global service" if spec.is_global else "job" if spec.is_job else "singleton"
         yield Fault("scale", f"a {kind} cannot be autoscaled", "no scale")
-
-
-if not TYPE_CHECKING:
-    __getattr__ = compat.renamed(__name__)

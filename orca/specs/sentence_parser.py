@@ -6,11 +6,10 @@ and words before the first image apply to that image.
 
 import re
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import msgspec
 
-from orca import compat
 from orca.specs.image_catalog import CATALOG, NAMES
 
 PROMPT_CHARACTERS_MAX: Final = 500
@@ -266,7 +265,3 @@ _RULES: Final[tuple[Callable[[_Reader, RequestedService], None], ...]] = (
     _networking,
 )
 """Order matters: `every 5 minutes` must not be read as memory, nor `at /data` as a port."""
-
-
-if not TYPE_CHECKING:
-    __getattr__ = compat.renamed(__name__)

@@ -2,11 +2,10 @@
 
 import posixpath
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import msgspec
 
-from orca import compat
 from orca.errors import Problem
 from orca.model.build import BuildSpec
 from orca.model.credential_rules import is_credential, is_external_credential
@@ -233,7 +232,3 @@ def _kind_of(text: str, filename: str) -> str:
             is_toml = words.startswith("[") or "=" in words.split(":", 1)[0]
             return "toml" if is_toml else "compose"
     return "toml"
-
-
-if not TYPE_CHECKING:
-    __getattr__ = compat.renamed(__name__)

@@ -1,9 +1,7 @@
 """Read and validate `backup`, which includes a service's volumes in scheduled backups."""
 
 from collections.abc import Iterator
-from typing import TYPE_CHECKING
 
-from orca import compat
 from orca.model.spec import ServiceSpec
 from orca.model.storage import written_volumes
 from orca.model.volume_backup_setting import SavingSpec
@@ -22,7 +20,3 @@ def find_backup_faults(spec: ServiceSpec) -> Iterator[Fault]:
     """Report `backup` on a service without a writable volume."""
     if spec.backup is not None and not written_volumes(spec):
         yield Fault("backup", "the service has no writable volume to back up", 'volumes = ["data:/data"]')
-
-
-if not TYPE_CHECKING:
-    __getattr__ = compat.renamed(__name__)

@@ -10,11 +10,10 @@ import shutil
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import Any, Final, TypeAlias
 
 import msgspec
 
-from orca import compat
 from orca.atomic_files import replacing
 from orca.errors import InvalidRequestError, NotAvailableError, NotFoundError
 from orca.model.units import format_bytes
@@ -320,7 +319,3 @@ def _locked(folder: Path) -> Iterator[None]:
         yield
     finally:
         os.close(descriptor)
-
-
-if not TYPE_CHECKING:
-    __getattr__ = compat.renamed(__name__)

@@ -1,16 +1,14 @@
-"""Print a release's interface: `PYTHONPATH=CHECKOUT python -P tests/recorded/interfaces.py api|exports|modules`."""
+"""Print a release's interface: `PYTHONPATH=CHECKOUT python -P tests/recorded/interfaces.py api|exports`."""
 
 import enum
 import importlib
 import inspect
 import json
-import pkgutil
 import re
 import sys
 from importlib.resources import files
 
 from node.api.openapi import make_document
-from tests.support.hosts.releases import PACKAGES
 from tests.support.node.api.endpoints import ROUTES
 
 
@@ -41,17 +39,9 @@ def documented_exports():
 
 
 def exports():
-    """Return the documented names with their arguments. The recordings of earlier releases protect what those had."""
+    """Return the documented names with their arguments."""
     listed = documented_exports()
     return {module: dict(signatures(importlib.import_module(module), names)) for module, names in listed.items()}
-
-
-def modules():
-    names = []
-    for package in (*PACKAGES, "simulations"):
-        entries = pkgutil.walk_packages(importlib.import_module(package).__path__, f"{package}.")
-        names += [package, *(entry.name for entry in entries)]
-    return sorted(names)
 
 
 def signatures(module, names):
@@ -77,8 +67,6 @@ def section(entries):
 
 
 def render(kind):
-    if kind == "modules":
-        return "\n".join(modules()) + "\n"
     recorded = {"api": api, "exports": exports}[kind]()
     sections = (f' "{name}": {{\n{section(recorded[name])}\n }}' for name in sorted(recorded))
     return "{\n" + ",\n".join(sections) + "\n}\n"

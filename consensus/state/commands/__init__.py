@@ -17,7 +17,7 @@ To add a command:
    and an invariant in `ClusterState.check_invariants`.
 """
 
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TypeAlias
 
 import msgspec
 
@@ -142,7 +142,6 @@ from consensus.state.commands.volumes import (
     ReserveVolumes,
     VolumeCommand,
 )
-from orca import compat
 from orca.errors import UNREADABLE, InvalidRequestError, PeerProtocolError
 
 Command: TypeAlias = (
@@ -351,7 +350,3 @@ __all__ = [
     "decode_command",
     "encode_command",
 ]
-
-
-if not TYPE_CHECKING:
-    __getattr__ = compat.renamed(__name__)

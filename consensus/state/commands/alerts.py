@@ -1,9 +1,8 @@
 """Commands that acknowledge, resolve and silence alerts, and manage custom rules."""
 
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TypeAlias
 
 from consensus.state.commands.base import Change
-from orca import compat
 from orca.model.custom_alert_rule import OwnRule
 from orca.model.ids import NodeId, ProjectName, ServiceId, SilenceId
 from orca.model.units import WallMs
@@ -57,7 +56,3 @@ class RemoveCustomRules(Change, frozen=True, kw_only=True, tag="remove_alert_rul
 AlertCommand: TypeAlias = (
     AcknowledgeAlerts | ResolveAlerts | SilenceAlerts | EndSilence | PutCustomRules | RemoveCustomRules
 )
-
-
-if not TYPE_CHECKING:
-    __getattr__ = compat.renamed(__name__)

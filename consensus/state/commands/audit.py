@@ -1,9 +1,8 @@
 """The command that audits actions which have no command of their own."""
 
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TypeAlias
 
 from consensus.state.commands.base import Change
-from orca import compat
 
 
 class RecordAuditEvent(Change, frozen=True, kw_only=True, tag="record_deed"):
@@ -20,7 +19,3 @@ class RecordAuditEvent(Change, frozen=True, kw_only=True, tag="record_deed"):
 
 
 AuditCommand: TypeAlias = RecordAuditEvent
-
-
-if not TYPE_CHECKING:
-    __getattr__ = compat.renamed(__name__)

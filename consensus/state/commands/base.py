@@ -1,10 +1,9 @@
 """Base classes for commands."""
 
-from typing import TYPE_CHECKING, ClassVar, Final
+from typing import ClassVar, Final
 
 import msgspec
 
-from orca import compat
 from orca.model.ids import RequestId
 from orca.model.units import WallMs
 
@@ -50,7 +49,3 @@ class SystemCommand(CommandStruct, frozen=True, kw_only=True):
 
 class CommandPart(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """A value nested in a command. Here too, an unknown field stops the node."""
-
-
-if not TYPE_CHECKING:
-    __getattr__ = compat.renamed(__name__)

@@ -1,11 +1,10 @@
 """Commands for tokens, CAs, encrypted secrets and webhooks. None of them carries a plaintext secret."""
 
-from typing import TYPE_CHECKING, ClassVar, TypeAlias
+from typing import ClassVar, TypeAlias
 
 import msgspec
 
 from consensus.state.commands.base import Change, CommandPart
-from orca import compat
 from orca.model.ids import NodeId, ProjectName, SecretId, StateRevision, TokenId, WebhookId
 from orca.model.roles_and_ca_states import ApiRole, NodeRole
 from orca.model.units import WallMs
@@ -206,7 +205,3 @@ SecretCommand: TypeAlias = (
     PutDataKey | WrapDataKey | DropDataKey | PutSecrets | ReencryptSecrets | DeleteSecrets | MoveSecret
 )
 WebhookCommand: TypeAlias = CreateWebhook | SettleWebhook | EnableWebhook | RemoveWebhook
-
-
-if not TYPE_CHECKING:
-    __getattr__ = compat.renamed(__name__)

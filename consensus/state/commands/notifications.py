@@ -1,9 +1,8 @@
 """Commands that manage notification channels and track deliveries."""
 
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TypeAlias
 
 from consensus.state.commands.base import Change, CommandPart, SystemCommand
-from orca import compat
 from orca.model.event import Severity
 from orca.model.ids import ChannelName, NodeId, ProjectName, SecretId
 from orca.model.units import WallMs
@@ -53,7 +52,3 @@ class SettleNotifications(SystemCommand, frozen=True, kw_only=True, tag="settle_
 
 
 NotificationCommand: TypeAlias = PutChannel | RemoveChannel | ClaimNotifications | SettleNotifications
-
-
-if not TYPE_CHECKING:
-    __getattr__ = compat.renamed(__name__)

@@ -1,9 +1,6 @@
 """The autoscaler's command."""
 
-from typing import TYPE_CHECKING
-
 from consensus.state.commands.base import SystemCommand
-from orca import compat
 from orca.model.ids import ServiceId
 
 
@@ -21,7 +18,3 @@ class Autoscale(SystemCommand, frozen=True, kw_only=True, tag="adjust_copies"):
     reason: str
     limit: str = ""
     was_limited: bool = False
-
-
-if not TYPE_CHECKING:
-    __getattr__ = compat.renamed(__name__)

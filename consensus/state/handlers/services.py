@@ -1,7 +1,7 @@
 """Handle service commands: deploy, scale, stop, start, restart, roll back and remove."""
 
 from collections.abc import Collection, Iterable
-from typing import TYPE_CHECKING, Final, assert_never
+from typing import Final, assert_never
 
 import msgspec
 
@@ -83,7 +83,6 @@ from consensus.state.secret_pins import (
     pins_of,
     replica_pins,
 )
-from orca import compat
 from orca.model.core_api_view import ChangeAction, RolloutState, ServiceChange
 from orca.model.ids import ProjectName, ServiceId, StateRevision, display_name
 from orca.model.job_derivation import is_run
@@ -507,7 +506,3 @@ def _make_volumes_plain(state: ClusterState, project: ProjectName, at_ms: WallMs
 
     if (group := state.failover.get(project)) is not None:
         state.failover[project] = msgspec.structs.replace(group, is_emptying=True, failure="", retry_at_ms=None)
-
-
-if not TYPE_CHECKING:
-    __getattr__ = compat.renamed(__name__)

@@ -12,13 +12,10 @@ DNS-01 (RFC 8555 §8.4), which wildcards require. Serving challenge responses an
 Not supported: revocation, certificates for several domains, account key rollover.
 """
 
-from typing import TYPE_CHECKING
-
 from node.core.acme_challenge import ChallengeResponse, ChallengeType
 from node.ingress.acme.driver import AcmeClient
 from node.ingress.acme.jws_and_csr import AccountKey, CertificateKey, make_account_key
 from node.ingress.acme.order_machine import OrderRejectedError
-from orca import compat
 
 __all__ = [
     "AccountKey",
@@ -32,7 +29,3 @@ __all__ = [
     "RefusedOrderError",
     "make_account_key",
 ]
-
-
-if not TYPE_CHECKING:
-    __getattr__ = compat.renamed(__name__)

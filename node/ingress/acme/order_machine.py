@@ -5,13 +5,12 @@ responses. The driver does all waiting and networking.
 """
 
 from collections.abc import Generator, Iterable
-from typing import TYPE_CHECKING, Any, ClassVar, Final, TypeAlias, TypeVar
+from typing import Any, ClassVar, Final, TypeAlias, TypeVar
 
 import msgspec
 
 from node.core.acme_challenge import ChallengeResponse, ChallengeType
 from node.ingress.acme.jws_and_csr import AccountKey, base64url
-from orca import compat
 from orca.errors import OrcaError, PeerProtocolError
 
 T = TypeVar("T")
@@ -300,7 +299,3 @@ def _problem_error(problem: _Problem | None, otherwise: str, retry_s: float = 0.
 def _seconds(text: str) -> float:
     """Parse a Retry-After header in seconds; the date form is ignored."""
     return float(text) if text.isdecimal() and len(text) < 9 else 0.0
-
-
-if not TYPE_CHECKING:
-    __getattr__ = compat.renamed(__name__)

@@ -2,11 +2,10 @@
 
 from collections import deque
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from node.mesh.session.framing import DATA_BYTES_MAX, HEAD, Kind, Priority
 from node.mesh.session.streams import Stream
-from orca import compat
 
 URGENT_RUN: Final = 16
 """After this many consecutive urgent frames, a lower priority gets one, to prevent starvation."""
@@ -138,10 +137,3 @@ class SendScheduler:
 
 
 __all__: Final = ["SendScheduler"]
-
-
-if not TYPE_CHECKING:
-    __getattr__ = compat.renamed(__name__)
-
-
-compat.alias_methods(__name__)
