@@ -6,9 +6,6 @@ KEY_BYTES_MAX = 128
 """A key is a short path such as `allocation/web-1/health`."""
 VALUE_BYTES_MAX = 64 * 1024
 """Values larger than a packet go over a stream; anything larger than this belongs elsewhere."""
-LEGACY_FACTS_MAX = 1024
-LEGACY_BYTES_MAX = 256 * 1024
-"""The limits per writer up to release 0.4.0. Such a node ignores every update from a writer that exceeds them."""
 VERSION_MAX = 2**62
 """Higher versions and incarnations are rejected, so that incrementing one never overflows 64 bits."""
 

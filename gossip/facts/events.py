@@ -12,14 +12,13 @@ class FactWritten(msgspec.Struct, frozen=True, kw_only=True):
     """Set the local fact `key` to `value`.
 
     It is hidden `ttl_s` after this node departs; if None, it stays as long as a departed node's facts are kept.
-    `is_urgent` pushes it without waiting for the next interval. `has_legacy_peers` applies their lower limits.
+    `is_urgent` pushes it without waiting for the next interval.
     """
 
     key: str
     value: bytes
     ttl_s: float | None = None
     is_urgent: bool = False
-    has_legacy_peers: bool = False
 
 
 class FactRemoved(msgspec.Struct, frozen=True, kw_only=True):

@@ -8,8 +8,6 @@ from gossip.effects import LogMessage, MessageLevel
 from gossip.events import Tick
 from gossip.facts.config import (
     KEY_BYTES_MAX,
-    LEGACY_BYTES_MAX,
-    LEGACY_FACTS_MAX,
     VALUE_BYTES_MAX,
     VERSION_MAX,
     FactsConfig,
@@ -180,7 +178,7 @@ class Facts:
         known = self._own.items.get(event.key)
         if known is not None and (known.item.value, known.item.ttl_s) == (event.value, event.ttl_s):
             return  # unchanged
-        self._make_room(Item(event.key, 0, event.value, event.ttl_s), has_legacy_peers=event.has_legacy_peers)
+        self._make_room(Item(event.key, 0, event.value, event.ttl_s))
         self._publish(Item(event.key, self._own.version + 1, event.value, event.ttl_s), now)
         if event.is_urgent:
             self._push_at = min(self._push_at, max(now, self._urgent_push_at))
@@ -190,11 +188,11 @@ class Facts:
         if known is not None and known.item.value is not None:
             self._publish(Item(key, self._own.version + 1, None), now)
 
-    def _make_room(self, item: Item, *, has_legacy_peers: bool) -> None:
+    def _make_room(self, item: Item) -> None:
         """Collect local tombstones if `item` does not fit; raise NotAvailableError if it still does not."""
         own = self._own
-        facts_max = LEGACY_FACTS_MAX if has_legacy_peers else self._config.writer_facts_max
-        bytes_max = LEGACY_BYTES_MAX if has_legacy_peers else self._config.writer_bytes_max
+        facts_max = self._config.writer_facts_max
+        bytes_max = self._config.writer_bytes_max
 
         def is_full() -> bool:
             known = own.items.get(item.key)

@@ -267,7 +267,7 @@ class Agent:
             environment=environment,
             blobs=BlobStore(directory.blobs_path),
             events=events,
-            record=EventRecorder(events, clock, lambda: self._cluster.replica.state.schema),
+            record=EventRecorder(events, clock),
             observed=WatchedObservedTable(clock.wall),
         )
 

@@ -11,7 +11,6 @@ from consensus.driver import ReplicaDriver
 from consensus.replica import Replica
 from consensus.state.commands import AdmitNode
 from consensus.state.commands.base import SCHEMA
-from consensus.state.schema_gates import SchemaGate
 from consensus.subgroup import SubgroupConfig
 from node.api.audit_reader import AuditLog
 from node.api.peer_client import PeerClients
@@ -93,7 +92,7 @@ class ClusterServices:
         self.replica: ReplicaDriver = self._build_replica(log)
         self.local_node = LocalNode(facts, context.observed, context.record, self.membership.tell_node, self._replan)
         self.dial_back = self._build_dial_back()
-        self.links = LinkChecks(self.mesh, context.observed, lambda: self.replica.state, self._report_failed_links)
+        self.links = LinkChecks(self.mesh, context.observed, self._report_failed_links)
         self.feed = StateFeed(
             self.replica,
             self.mesh.connect,
@@ -144,7 +143,6 @@ class ClusterServices:
         self.mesh.removed_by.subscribe(self.removal.mark_removed)
         self.peer_facts.changed.subscribe(self._peers_changed)
         self.changes.on_stored.subscribe(self._stored)
-        self.changes.on_state.subscribe(self._follow_schema)
         self.changes.on_store_error.subscribe(self.local_node.store_failed)
         self.changes.on_newer_epoch.subscribe(self._recovery.outranked)
 
@@ -280,10 +278,6 @@ class ClusterServices:
     async def _has_store_recovered(self) -> bool:
         """A sole voter has no outage to end, so without this check it would recover only at its next write."""
         return not self.replica.outage and await self._log_store.has_space()
-
-    def _follow_schema(self) -> None:
-        if self.replica.state.schema >= SchemaGate.MANY_STATUSES:
-            self.membership.raise_fact_limits()
 
     def _peers_changed(self) -> None:
         if self.changes.is_live:

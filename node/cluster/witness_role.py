@@ -17,9 +17,8 @@ import trio
 from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
+from consensus.state.commands.base import SCHEMA
 from consensus.state.handlers.nodes import witness_obstacle
-from consensus.state.schema import explain_lag
-from consensus.state.schema_gates import SchemaGate
 from node.cluster.fact_publisher import LocalNode
 from node.core.wakeup import Wakeup
 from orca.atomic_files import replace_file, sync_directory
@@ -56,15 +55,14 @@ def prepare_role(config: NodeConfig, data_path: Path, *, is_new: bool) -> NodeCo
 
 def wanted_role(config: NodeConfig, state: ClusterState, node: NodeId) -> bool | None:
     """Return whether `node` should be recorded as a witness; None to leave its record as it is."""
-    if config.witness is None or state.schema < SchemaGate.WITNESSES:
+    # The state is migrated only once every node has registered, and until then it may reject a role.
+    if config.witness is None or state.schema < SCHEMA:
         return None
     return config.witness and not why_not_witness(state, node)
 
 
 def why_not_witness(state: ClusterState, node: NodeId) -> str:
     """Return why the cluster cannot record `node` as a witness yet; empty if it can or has."""
-    if state.schema < SchemaGate.WITNESSES:
-        return explain_lag(state, SchemaGate.WITNESSES) or "the cluster has yet to upgrade its schema"
     if node not in state.nodes:
         return "it is still joining"
     return witness_obstacle(state, state.nodes[node])

@@ -12,7 +12,6 @@ from typing import Final
 import structlog
 import trio
 
-from consensus.state.schema_gates import SchemaGate
 from node.cluster.setup import ClusterServices
 from node.core.callback_hooks import Hook
 from node.core.wakeup import Wakeup
@@ -169,7 +168,7 @@ class WebPorts:
     async def _can_share(self, port: RelayedPort) -> bool:
         """Return whether a deploy would let the ingress serve `port`, to the same clients as Docker did."""
         own = self._context.identity.node
-        if self._context.config.port_offset or self._cluster.replica.state.schema < SchemaGate.HELD_OUTPUT:
+        if self._context.config.port_offset:
             return False
         for node in self._context.observed.nodes.values():
             has_port = any(held.port == port.listen for held in node.held_ports)

@@ -18,7 +18,6 @@ import trio
 from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
-from consensus.state.schema_gates import SchemaGate
 from consensus.state.shut_services import services_with_ports
 from consensus.state.witnesses import witnesses
 from node.core.callback_hooks import Hook
@@ -219,8 +218,7 @@ class PortRestrictions:
         """Compare the restrictions with each live node that may know others."""
         state = self._state()
         peers = state.nodes.keys() - {self._node}
-        older = {node for node in peers if max(state.schema, state.nodes[node].schema) < SchemaGate.PORT_RESTRICTIONS}
-        live = peers.intersection(self._observed.nodes) - older
+        live = peers.intersection(self._observed.nodes)
 
         behind = [node for node in live if self._known_by_peer.get(node) != self._known]
         responses = await ask_all(behind, lambda node: self.rpc.call(node, _Request(self._known)), EXCHANGE_S)
@@ -228,7 +226,7 @@ class PortRestrictions:
             self._learn(node, response.known)
 
         # A node that has just joined sees nobody alive, and must not conclude that nobody restricts a port.
-        has_heard_all = live <= self._known_by_peer.keys() and bool(live or older or not peers)
+        has_heard_all = live <= self._known_by_peer.keys() and bool(live or not peers)
         if has_heard_all and self._node in state.nodes:
             self._known = replace(self._known, is_complete=True)
 
@@ -318,7 +316,7 @@ class PortRestrictions:
                     raise NotAvailableError(
                         f"cannot tell whether {self._name(allocation.node)} restricts port {port.relay.listen} of "
                         f"{display_name(port.service)}, because it did not report its firewall rules",
-                        hint="check that the node is up and upgraded, and that `iptables -S` works there",
+                        hint="check that the node is up, and that `iptables -S` works there",
                     )
 
     def _ports(self) -> list[ServedPort]:

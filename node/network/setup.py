@@ -6,11 +6,9 @@ from functools import partial
 from ipaddress import IPv4Network
 from typing import TYPE_CHECKING, Final
 
-import structlog
 import trio
 from msgspec.structs import replace
 
-from consensus.state.schema_gates import SchemaGate
 from node.cluster.setup import ClusterServices
 from node.core.callback_hooks import Hook
 from node.core.egress import Egress
@@ -50,7 +48,6 @@ from orca.model.spec import Protocol
 if TYPE_CHECKING:
     from node.runtime.docker import DockerRuntime
 
-_log = structlog.get_logger("orca.network")
 POLL_S: Final = 0.1
 REPORT_S: Final = 2.0
 OUTSIDERS_S: Final = 6.0
@@ -311,10 +308,7 @@ class Network:
 
     def _relay_full(self, service: ServiceId) -> None:
         message = f"the relay rejected a connection to {display_name(service)}, which has used up its share"
-        if self._cluster.replica.state.schema >= SchemaGate.CLONE_AND_RELAY_EVENTS:
-            self._context.record(EventKind.RELAY_FULL, message, Severity.WARNING, service)
-        else:
-            _log.warning(message)
+        self._context.record(EventKind.RELAY_FULL, message, Severity.WARNING, service)
 
     def _has_left(self) -> bool:
         own = self._cluster.trust.started.kept.own()

@@ -7,7 +7,6 @@ import msgspec
 import trio
 
 from consensus.state.cluster import ClusterState
-from consensus.state.schema_gates import SchemaGate
 from node.mesh.driver import Mesh
 from node.mesh.length_prefixed_stream import FrameStream
 from node.mesh.message_decoder import reader
@@ -54,8 +53,7 @@ class StaleRoutes:
                 return await self._drop()
             return await exchange(self._mesh, node, Purpose.STALE_ROUTES, request, CONFIRM_S) == _CONFIRMED
 
-        able = [record.id for record in records if record.schema >= SchemaGate.ROUTE_CONFIRMATION or record.id == own]
-        confirmed = await ask_all(able, ask, CONFIRM_S)
+        confirmed = await ask_all([record.id for record in records], ask, CONFIRM_S)
         return sorted(record.name or record.id for record in records if not confirmed.get(record.id))
 
     async def serve(self, peer: NodeId, frames: FrameStream) -> None:

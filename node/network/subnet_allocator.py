@@ -9,7 +9,6 @@ import structlog
 import trio
 
 from consensus.state.commands import ClaimSubnet
-from consensus.state.schema import explain_lag
 from node.core.callback_hooks import Hook
 from node.core.proposer import Proposer
 from node.network.host_commands import run_command
@@ -97,10 +96,6 @@ class SubnetAllocator:
 
     async def _commit_free_subnet(self) -> None:
         proposer = self._proposer
-        while proposer.state.schema < ClaimSubnet.since:
-            if lag := explain_lag(proposer.state, ClaimSubnet.since):
-                raise NotAvailableError(f"the cluster is partly upgraded; {lag}")
-            await trio.sleep(0.05)  # the leader is about to raise the schema
         routes = await host_routes()
         whole, avoided = self.cluster_range(routes), list(routes)
         if await self._commit_subnet(whole, avoided, reusable=()):

@@ -1,11 +1,9 @@
 """Write events to the event log and to the process log."""
 
 import logging
-from collections.abc import Callable
 
 import structlog
 
-from consensus.state.schema_gates import SchemaGate
 from node.core.event_identity import EventDraft, Wording, shared_fingerprint, truncated
 from node.store.event_log import EventLog
 from orca.clock_rng_ids import Clock
@@ -17,12 +15,11 @@ _log = structlog.get_logger("orca.node")
 
 
 class EventRecorder:
-    """Records events; `schema` returns the state schema in force."""
+    """Records events."""
 
-    def __init__(self, events: EventLog, clock: Clock, schema: Callable[[], int]) -> None:
+    def __init__(self, events: EventLog, clock: Clock) -> None:
         self._events = events
         self._clock = clock
-        self._schema = schema
         self._log = _log.bind()  # otherwise it is set up again for each line, and a deploy can have thousands
 
     def __call__(
@@ -50,10 +47,9 @@ class EventRecorder:
     def add(self, draft: EventDraft) -> None:
         """Record any event. Never blocks or fails."""
         text = draft.message if isinstance(draft.message, Wording) else Wording(draft.message, draft.message)
-        message = text.message if self._schema() >= SchemaGate.EVENT_FINGERPRINTS else text.identity
         self._events.append(
             draft.kind,
-            message,
+            text.message,
             at_ms=self._clock.wall(),
             severity=draft.severity,
             service=draft.service,

@@ -30,22 +30,22 @@ from orca.model.member_view import MemberState, MemberView
 CASES = json.loads((Path(__file__).parent / "events" / "0.1.0.json").read_text())
 
 
-def recorder(schema):
+def recorder():
     events = []
 
     def append(kind, message, **fields):
         events.append(NodeEvent(sequence=len(events), node="n-new", kind=kind, message=message, **fields))
 
-    return EventRecorder(SimpleNamespace(append=append), SystemClock(), lambda: schema), events
+    return EventRecorder(SimpleNamespace(append=append), SystemClock()), events
 
 
-def replay(case, schema):
+def replay(case):
     applied = AppliedCommand(
         index=case["index"],
         command=decode_command(bytes.fromhex(case["command"])),
         outcome=msgspec.convert(case["outcome"], Outcome),
     )
-    record, events = recorder(schema)
+    record, events = recorder()
     for draft in events_of(decode_snapshot(bytes.fromhex(case["state"])), applied):
         record.add(draft)
     return events
@@ -56,19 +56,20 @@ def old_event(kind, message):
 
 
 @pytest.mark.parametrize("case", CASES, ids=lambda case: case["events"][-1]["kind"])
-def test_command_has_its_released_fingerprints_and_beside_old_nodes_its_released_text(case):
-    mixed, upgraded = replay(case, schema=1), replay(case, schema=2)
-    assert [one.message for one in mixed] == [one["message"] for one in case["events"]]
-    stored_by_old = [msgspec.structs.replace(one, node="n-old", fingerprint=None, actor="") for one in mixed]
-    for events in (mixed, upgraded, stored_by_old):
+def test_command_has_its_released_fingerprints_and_merges_with_its_stored_events(case):
+    recorded = replay(case)
+    stored = [
+        msgspec.structs.replace(event, node="n-old", message=old["message"], fingerprint=None, actor="")
+        for event, old in zip(recorded, case["events"], strict=True)
+    ]
+    for events in (recorded, stored):
         assert [fingerprint_of(one) for one in events] == [one["fingerprint"] for one in case["events"]]
-    assert len(merge_events([*stored_by_old, *upgraded])) == len(upgraded)
-    assert [has_actor(one) for one in upgraded] == [has_actor(one) for one in stored_by_old]
+    assert len(merge_events([*stored, *recorded])) == len(recorded)
+    assert [has_actor(one) for one in recorded] == [has_actor(one) for one in stored]
 
 
-@pytest.mark.parametrize("schema", [1, 2])
-def test_member_events_have_their_released_fingerprints(schema):
-    record, events = recorder(schema)
+def test_member_events_have_their_released_fingerprints():
+    record, events = recorder()
     member = Member(node="two", address=Address("10.0.0.2", 7946), tags={}, status=MemberStatus.ALIVE, version=b"")
     members = MemberEventRecorder(record)
     for change in (StatusChange.FAILED, StatusChange.JOINED, StatusChange.LEFT):
@@ -81,7 +82,7 @@ def test_member_events_have_their_released_fingerprints(schema):
     released = [3463950339, 3466052136, 1493986339, 3717413104, 122855639, 3292142539]
     assert [fingerprint_of(one) for one in events] == released
     assert {one.subject for one in events} == {"two"}
-    assert events[0].message.endswith("does not answer any more" if schema == 1 else "stopped responding")
+    assert events[0].message.endswith("stopped responding")
 
 
 def test_event_of_one_node_has_its_released_fingerprint():

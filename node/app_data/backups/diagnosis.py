@@ -7,7 +7,6 @@ from typing import Final
 import trio
 
 from consensus.state.cluster import ClusterState
-from consensus.state.commands.backups import SetBackupRepository
 from node.app_data.backups.job_catalog import file_jobs, left_out
 from node.app_data.backups.repository.peer_rpc import CheckDestinations
 from node.app_data.backups.repository.runner import RepositoryRunner
@@ -34,8 +33,7 @@ async def cluster_findings(runner: RepositoryRunner) -> list[Finding]:
     with trio.move_on_after(_RESPONSE_S):
         async with trio.open_nursery() as nursery:
             for node in filter(runner.is_alive, nodes):
-                if state.nodes[node].schema >= SetBackupRepository.since:
-                    nursery.start_soon(ask, node)
+                nursery.start_soon(ask, node)
     return [finding for node in sorted(found) for finding in found[node]] + [
         Finding(severity=severity, subject="backups", message=text, mend=fix)
         for severity, text, fix in recorded_problems(state)

@@ -11,7 +11,6 @@ from consensus.state.backup_queries import lost_volume_command, primary_of
 from consensus.state.commands import ConfirmVolume
 from consensus.state.commands.volumes import RecordVolumeBackup
 from consensus.state.replicated_data.lookup import failover_group_of
-from consensus.state.schema_gates import SchemaGate
 from consensus.state.transfer_queries import BEFORE_SWITCH, active_moves, barred_nodes
 from consensus.state.volume_groups import is_inside
 from consensus.state.volume_links import removal_conflict
@@ -173,13 +172,13 @@ class VolumeBackups:
         return "" if record is None else record.path
 
     def _is_unknown(self, project: ProjectName, volume: str) -> bool:
-        """Return whether no node is known to have, or to have lost, the volume, and the state could record one."""
+        """Return whether no node is known to have, or to have lost, the volume, and no replica mounts it."""
         state = self._replica.state
         record = state.volumes.get(f"{project}/{volume}")
         if record is not None and (record.homes or record.lost or any(one.fingerprint for one in record.locations)):
             return False
         is_mounted = any(_mounts(state.spec_of(one), project, volume, one.slot) for one in state.allocations.values())
-        return state.schema >= SchemaGate.STORAGE and not is_mounted
+        return not is_mounted
 
     @asynccontextmanager
     async def save(
@@ -354,9 +353,8 @@ class VolumeBackups:
     async def _recorded(self, pieces: AsyncIterator[bytes], about: VolumeContents) -> AsyncGenerator[bytes, None]:
         async for piece in pieces:
             yield piece
-        if self._replica.state.schema >= RecordVolumeBackup.since:
-            with trio.move_on_after(RECORD_TIMEOUT_S), suppress(OrcaError):  # a backup needs no quorum
-                await self._replica.propose(RecordVolumeBackup(at_ms=about.made_at_ms, volume=about.volume))
+        with trio.move_on_after(RECORD_TIMEOUT_S), suppress(OrcaError):  # a backup needs no quorum
+            await self._replica.propose(RecordVolumeBackup(at_ms=about.made_at_ms, volume=about.volume))
 
     async def restore(
         self,

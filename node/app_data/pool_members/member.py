@@ -9,7 +9,6 @@ from msgspec.structs import replace
 
 from consensus.failover.ownership import is_versioned_in
 from consensus.state.failover_records import FailoverGroup, FailoverPhase
-from consensus.state.schema_gates import SchemaGate
 from consensus.state.update_queries import running_update
 from node.app_data.history.keeper import HistoryKeeper
 from node.app_data.pool import subvolumes
@@ -118,8 +117,7 @@ class Member:
         Raises ConflictError if the epoch of `hold` has ended, and NotAvailableError if nothing progresses for its time.
         """
         patience = Patience(hold.timeout_s, self._delays, trio.current_time())
-        may_journal = self._context.state.schema >= SchemaGate.JOURNALS
-        is_confirmed = self._confirmation(hold, None, may_journal=may_journal, may_use_lease=may_use_lease)
+        is_confirmed = self._confirmation(hold, None, may_journal=True, may_use_lease=may_use_lease)
         look_at = trio.current_time() + patience.look_every_s
         try:
             while True:

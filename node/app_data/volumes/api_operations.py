@@ -8,8 +8,6 @@ from consensus.driver import ReplicaDriver
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import AcceptEmptyVolumes, ReserveVolumes
 from consensus.state.handlers.volumes import give_up_losses, reserve_volumes
-from consensus.state.schema import explain_lag
-from consensus.state.schema_gates import SchemaGate
 from consensus.state.volume_groups import is_inside
 from consensus.state.volume_queries import describe_losses, losses_of
 from node.app_data.volumes.bind_path_inspection import Findings
@@ -18,20 +16,16 @@ from node.app_data.volumes.external_volume_planner import plan_links, survey_key
 from node.app_data.volumes.project_directories import DirectoryFinder
 from node.app_data.volumes.scaling_checks import review_scaling
 from node.app_data.volumes.seeding import SeedRequest
-from node.cluster.replication.wait_for_schema import wait_for_schema
 from node.core.proposer import raise_if_rejected
 from orca.clock_rng_ids import Clock
-from orca.errors import ConflictError, InvalidRequestError, NotAvailableError, UpgradePendingError
+from orca.errors import ConflictError, InvalidRequestError
 from orca.model.ids import NodeId, ProjectName, RequestId, ServiceId, display_name
 from orca.model.roles_and_ca_states import Author
 from orca.model.sources.directories import DirectoriesReply, DirectoriesRequest, Seed
 from orca.model.spec import ServiceSpec
 from orca.model.storage import (
     local_volumes,
-    needs_storage_options,
     pinned_volumes,
-    without_overlap,
-    without_storage_options,
 )
 
 
@@ -65,15 +59,9 @@ class StorageService:
     ) -> StoragePlan:
         """Plan the storage of a deploy; changes nothing. `is_confined` means that the caller is limited to projects.
 
-        Raises ConflictError, ForbiddenError and UpgradePendingError.
+        Raises ConflictError and ForbiddenError.
         """
         seeds = seeds or {}
-        if seeds and (lag := await wait_for_schema(self._replica, SchemaGate.DIRECTORY_SEEDS)):
-            raise NotAvailableError(f"a new directory gets its files only once every node is upgraded; {lag}")
-        if any(spec.mounts for spec in specs):
-            await wait_for_schema(self._replica, SchemaGate.STORAGE)
-        if self._replica.state.schema < SchemaGate.STORAGE:
-            return self._plan_during_upgrade(specs)
         findings = await self._find(specs)
         state, fleet = self._replica.state, self._replica.fleet()
         links = plan_links(state, fleet, specs, findings, self._node, is_confined=is_confined)
@@ -99,18 +87,6 @@ class StorageService:
             if seen and not any(info.exists for info in seen):
                 missing.append(path)
         return missing
-
-    def _plan_during_upgrade(self, specs: Sequence[ServiceSpec]) -> StoragePlan:
-        if any(map(needs_storage_options, specs)):
-            lag = explain_lag(self._replica.state, SchemaGate.STORAGE) or "try again in a moment"
-            raise UpgradePendingError(
-                f"shipped config, external volumes and volume drivers work only once every node is upgraded; {lag}"
-            )
-        plain = tuple(map(without_storage_options, specs))
-        is_reduced = plain != tuple(map(without_overlap, specs))
-        return StoragePlan(
-            specs=plain, warnings=("mount options are ignored until every node is upgraded",) if is_reduced else ()
-        )
 
     async def reserve(self, plan: StoragePlan) -> None:
         """Commit the nodes that `plan` chose, and fill its new directories there. Raises OrcaError."""

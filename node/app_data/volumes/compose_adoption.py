@@ -7,12 +7,9 @@ import trio
 
 from consensus.driver import ReplicaDriver
 from consensus.state.commands import Reservation, ReserveVolumes
-from consensus.state.schema import explain_lag
-from consensus.state.schema_gates import SchemaGate
-from node.cluster.replication.wait_for_schema import wait_for_schema
 from node.core.proposer import raise_if_rejected
 from orca.clock_rng_ids import Clock
-from orca.errors import ConflictError, InvalidRequestError, NotAvailableError, OrcaError, UpgradePendingError
+from orca.errors import ConflictError, InvalidRequestError, NotAvailableError, OrcaError
 from orca.model.compose_project_view import Adoption, AdoptRequest, ComposeProjectReply, VolumeLink
 from orca.model.ids import NodeId, ProjectName
 from orca.model.storage import is_system_path, volumes_of
@@ -72,10 +69,6 @@ class ComposeAdoption:
     async def adopt(self, name: str, request: AdoptRequest) -> Adoption:
         """Link the volumes, stop the containers and take their web ports; on any failure, undo it all."""
         engine = self._require_engine()
-        await wait_for_schema(self._replica, SchemaGate.STORAGE)
-        if self._replica.state.schema < SchemaGate.STORAGE:
-            lag = explain_lag(self._replica.state, SchemaGate.STORAGE) or "try again in a moment"
-            raise UpgradePendingError(f"volumes can be adopted only once every node is upgraded; {lag}")
         async with self._changing:
             found = await self.describe(name, request.project)
             self._check(found, request)

@@ -10,7 +10,7 @@ import trio
 
 from consensus.driver import ReplicaDriver
 from consensus.state.commands import ConfirmVolume, ReportMissingVolume
-from consensus.state.schema_gates import SchemaGate
+from consensus.state.commands.base import SCHEMA
 from consensus.state.service_table import has_mounts
 from consensus.state.volume_queries import (
     Loss,
@@ -89,7 +89,9 @@ class VolumeMonitor:
                 self._alerts.pop(event.service, None)
         while True:
             seen, steps = self._observed.changes, []
-            if self._replica.state.schema >= SchemaGate.STORAGE and self._node in self._replica.state.nodes:
+            # A state that is not migrated yet may record no volumes, and this node would claim the binds of others.
+            is_migrated = self._replica.state.schema >= SCHEMA
+            if is_migrated and self._node in self._replica.state.nodes:
                 steps = [*self._confirmations(), *self._discoveries(), *self._upgrades(), *self._reclaims()]
                 steps += self._fetches()
                 for step in steps:

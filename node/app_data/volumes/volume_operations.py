@@ -18,8 +18,6 @@ from consensus.state.handlers.results_and_validation import CommandRejected
 from consensus.state.handlers.volume_standbys import require_copyable
 from consensus.state.preview_names import is_within
 from consensus.state.replicated_data.lookup import failover_group_of, transfer_conflict
-from consensus.state.schema import explain_lag
-from consensus.state.schema_gates import SchemaGate
 from consensus.state.transfer_queries import BEFORE_SWITCH, active_moves, standbys_of
 from consensus.state.transfer_records import StandbyRecord
 from consensus.state.volume_groups import VolumeGroup, added_volumes, group_of, owners
@@ -30,10 +28,9 @@ from node.app_data.volumes.transfer.context import TransferContext
 from node.app_data.volumes.volume_inventory import Inventory, InventoryRequest, VolumeInventory
 from node.app_data.volumes.volume_views import Sizes, volume_views
 from node.cluster.node_admin_and_placement import find_node
-from node.cluster.replication.wait_for_schema import wait_for_schema
 from node.core.proposer import Proposer
 from node.core.state_freshness import StateReader
-from orca.errors import ConflictError, InvalidRequestError, NotFoundError, UpgradePendingError
+from orca.errors import ConflictError, InvalidRequestError, NotFoundError
 from orca.model.ids import NodeId, RequestId, ServiceId, display_name
 from orca.model.roles_and_ca_states import Author
 from orca.model.spec import RuntimeKind
@@ -269,8 +266,6 @@ class VolumeOperations:
         """Remove the copy on node `source` of a volume that several nodes have."""
         if await self._is_repeat(request_id):
             return self._reply(volume)
-        if lag := await wait_for_schema(self._context.replica, RemoveVolume.fields_since["copy_on"]):
-            raise UpgradePendingError(f"a single copy can be removed only once every node is upgraded; {lag}")
         found = await self._inventory.collect(InventoryRequest(volume=volume))
         record = self._context.state.volumes.get(volume)
         if record is None:
@@ -314,11 +309,7 @@ class VolumeOperations:
     async def _is_repeat(self, request_id: RequestId | None) -> bool:
         """Bring the state up to date, and return whether the request has already succeeded."""
         await self._reader.catch_up()
-        await wait_for_schema(self._context.replica, SchemaGate.STORAGE)
         state = self._context.state
-        if state.schema < SchemaGate.STORAGE:
-            lag = explain_lag(state, SchemaGate.STORAGE) or "try again in a moment"
-            raise UpgradePendingError(f"volumes can be changed only once every node is upgraded; {lag}")
         return request_id is not None and request_id in state.requests and not state.requests[request_id].error
 
     def _group(self, volume: str, source: str | None) -> VolumeGroup:

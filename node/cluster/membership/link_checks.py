@@ -5,8 +5,6 @@ from typing import Final
 
 import trio
 
-from consensus.state.cluster import ClusterState
-from consensus.state.schema_gates import SchemaGate
 from node.cluster.membership.link_health import CHECK_TIMEOUT_S, SILENT_S, SLOW_ROUND_TRIP_S, LinkHealth
 from node.core.observed_state import ObservedTable
 from node.mesh.driver import Mesh
@@ -27,12 +25,10 @@ class LinkChecks:
         self,
         mesh: Mesh,
         observed: ObservedTable,
-        state: Callable[[], ClusterState],
         report: Callable[[tuple[NodeId, ...]], None],
     ) -> None:
         self._mesh = mesh
         self._observed = observed
-        self._state = state
         self._report = report
         self._health = LinkHealth(mesh.node)
         self.lossy_tunnels: Callable[[], Collection[NodeId]] = tuple
@@ -53,9 +49,6 @@ class LinkChecks:
         health = self._health
         while True:
             await trio.sleep(INTERVAL_S)
-            if self._state().schema < SchemaGate.SICK_NODES:
-                continue
-
             before = health.failed
             due = health.due(self._observed.nodes, self._doubts(), trio.current_time())
             passed = await ask_all(due, self._check, CHECK_TIMEOUT_S) if due else {}

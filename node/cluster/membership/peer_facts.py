@@ -132,12 +132,8 @@ def unblocks_rollout(status: AllocationStatus) -> bool:
     return status.is_ready or status.phase in TERMINAL_PHASES or status.postgres is not None
 
 
-def fact_of(key: str, value: bytes, *, is_urgent: bool = False, has_legacy_peers: bool = False) -> FactWritten:
+def fact_of(key: str, value: bytes, *, is_urgent: bool = False) -> FactWritten:
     """Build the event that publishes a fact. All facts except `node` expire soon after their node disappears."""
     return FactWritten(
-        key=key,
-        value=value,
-        ttl_s=None if key == NODE_KEY else PeerFacts.STATUS_TTL_S,
-        is_urgent=is_urgent,
-        has_legacy_peers=has_legacy_peers,
+        key=key, value=value, ttl_s=None if key == NODE_KEY else PeerFacts.STATUS_TTL_S, is_urgent=is_urgent
     )

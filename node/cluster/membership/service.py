@@ -135,7 +135,6 @@ class Membership:
         self._members: dict[NodeId, Member] = {}
         self._ids: dict[str, NodeId] = {}
         self._published: dict[str, bytes] = {}
-        self._has_legacy_peers = True
         self._strange_frames = 0
         self.ring = GossipKeyring(config, GossipStore(environment))
         sinks = Sinks(self._on_effect, self._on_notification)
@@ -348,13 +347,6 @@ class Membership:
         else:
             self._withdraw(BLOCKED_KEY)
 
-    def raise_fact_limits(self) -> None:
-        """Use the limits of this release, now that every node has it, and publish what did not fit before."""
-        if self._has_legacy_peers:
-            self._has_legacy_peers = False
-            for key, value in list(self._published.items()):
-                self._tell(key, value)
-
     def _withdraw(self, key: str) -> None:
         if self._published.pop(key, None) is not None and self._backend.is_running:
             self._backend.tell(FactRemoved(key=key))
@@ -369,7 +361,7 @@ class Membership:
         if not self._backend.is_running:
             return
         try:
-            self._backend.tell(fact_of(key, value, is_urgent=is_urgent, has_legacy_peers=self._has_legacy_peers))
+            self._backend.tell(fact_of(key, value, is_urgent=is_urgent))
         except OrcaError as error:
             _log.warning("failed to publish fact", key=key, reason=error.message)
 

@@ -12,10 +12,9 @@ from cryptography.hazmat.primitives.asymmetric import ec
 
 from consensus.driver import ReplicaDriver
 from consensus.state.cluster import ClusterState
-from consensus.state.commands import Command, CreateJoinToken, RemoveNode, RevokeJoinToken, StopService
+from consensus.state.commands import Command, CreateJoinToken, RemoveNode, RevokeJoinToken
 from consensus.state.handlers.nodes import unfinished_replicas
 from consensus.state.records import NodeRecord
-from consensus.state.schema_gates import SchemaGate
 from consensus.state.volume_queries import volumes_on
 from node.cluster.node_admin_and_placement import find_node
 from node.cluster.pki.cluster_ca import cross_sign, encode_key, make_authority
@@ -190,7 +189,7 @@ class PkiService:
             raise ConflictError(
                 f"{record.name} cannot remove itself; send the request to another node, or use `orca leave`"
             )
-        volume_notes = await self._protect_volumes(record.id, is_forced=is_forced, by=by)
+        volume_notes = self._describe_lost_volumes(record.id)
         await self._propose(
             RemoveNode(
                 request_id=self._request_id(),
@@ -215,29 +214,15 @@ class PkiService:
             )
         return NodeRemoval(observation=self._observation(), node=record.id, name=record.name, notes=tuple(notes))
 
-    async def _protect_volumes(self, node: NodeId, *, is_forced: bool, by: Author) -> list[str]:
-        """Describe the data lost by removing `node`. Schema 1 cannot block a service, so it is stopped instead."""
+    def _describe_lost_volumes(self, node: NodeId) -> list[str]:
+        """Describe the data lost by removing `node`."""
         state = self._state
         volumes = volumes_on(state, node)
         notes = [f"volume {label} is lost with the node" for label in volumes]
-        if not is_forced and unfinished_replicas(state, node):
-            return notes  # the removal will be rejected
         users = {one for found in volumes.values() for one in found if not state.services[one].spec.is_global}
         for service in sorted(users):
             name = display_name(service)
-            if state.schema >= SchemaGate.STORAGE:
-                notes.append(f"{name} waits for its data; `orca status {name}` names the command that brings it back")
-                continue
-            await self._propose(
-                StopService(
-                    request_id=self._request_id(),
-                    at_ms=self._clock.wall(),
-                    actor=by.actor,
-                    origin=by.origin,
-                    service=service,
-                )
-            )
-            notes.append(f"{name} was stopped; `orca start {name}` starts it without that data")
+            notes.append(f"{name} waits for its data; `orca status {name}` names the command that brings it back")
         return notes
 
     def find_node(self, name: str) -> NodeRecord:

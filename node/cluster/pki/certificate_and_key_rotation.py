@@ -18,7 +18,6 @@ from consensus.driver import ReplicaDriver
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import ChangeSettings, Command, DropAuthority, SetSigningAuthority, WrapDataKey
 from consensus.state.records import CertificateRecord
-from consensus.state.schema_gates import SchemaGate
 from node.cluster.membership import Membership
 from node.cluster.pki.api_names import permitted_names
 from node.cluster.pki.certificate_issuer import Issuer
@@ -175,13 +174,9 @@ class PkiController:
         return permitted_names(self._api_names, state, self._node, "" if record is None else record.addresses.mesh)
 
     def _has_outdated_names(self) -> bool:
-        """Return whether to renew for other names: once per change, and only if the signer will understand."""
+        """Return whether to renew for other names, which happens once per change."""
         state = self._replica.state
-        if (
-            not self._api_names
-            or self._node not in state.nodes
-            or not (self._data_keys.can_sign or state.schema >= SchemaGate.API_NAMES)
-        ):
+        if not self._api_names or self._node not in state.nodes:
             return False
         present = names_in(load_certificate(self._credentials.own.certificate).extensions)
         return self._permitted_names() not in {present, self._requested_names}

@@ -18,11 +18,9 @@ from contextlib import suppress
 from typing import Final
 
 import msgspec
-import structlog
 import trio
 
 from consensus.state.cluster import ClusterState
-from consensus.state.schema_gates import SchemaGate
 from node.cluster.pki.cluster_ca import certified_key, key_fingerprint, load_certificate
 from node.cluster.pki.tls_credentials import NodeCredentials
 from node.core.event_identity import Record
@@ -46,7 +44,6 @@ RECHECK_S: Final = 10.0
 REPORT_INTERVAL_S: Final = 60.0
 """A service manager may restart a clone every few seconds."""
 _LAST_ADDRESS: Final = b"mesh/last-address"
-_log = structlog.get_logger("orca.node")
 
 
 class CloneProbe(msgspec.Struct, frozen=True, kw_only=True, tag="clone_probe"):
@@ -209,10 +206,7 @@ class CloneDetector:
             return
         self._reported_at = now
         message = f"a node at {clone} was started from a cloned data directory of this node, and was told to stop"
-        if self._state().schema >= SchemaGate.CLONE_AND_RELAY_EVENTS:
-            self._record(EventKind.NODE_CLONED, message, Severity.ERROR)
-        else:
-            _log.error(message)
+        self._record(EventKind.NODE_CLONED, message, Severity.ERROR)
 
     def _raise_if_clone(self) -> None:
         if self._original:

@@ -6,7 +6,6 @@ from typing import Final
 
 from consensus.state.cluster import ClusterState
 from consensus.state.records import ServiceRecord
-from consensus.state.schema_gates import SchemaGate
 from orca.model.ids import BlobDigest, NodeId, ProjectName
 from orca.model.node import NodeAvailability
 from orca.model.roles_and_ca_states import NodeRole
@@ -25,7 +24,7 @@ def ranked_holders(state: ClusterState, alive: Iterable[NodeId], project: Projec
         return is_leaving, record.role is not NodeRole.MEMBER, hashlib.sha256(f"{project} {node}".encode()).digest()
 
     records = (state.nodes[node] for node in alive if node in state.nodes)
-    able = (record.id for record in records if record.schema >= SchemaGate.BLOB_HOLDERS and not record.is_witness)
+    able = (record.id for record in records if not record.is_witness)
     return sorted(able, key=rank)
 
 

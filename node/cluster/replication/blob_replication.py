@@ -75,7 +75,7 @@ class BlobReplication:
             if nodes := ranked_holders(self._state(), self._others(), project):
                 await self._copy_to_any(nodes, tuple(digests), deadline)
             elif len(self._state().nodes) > 1:
-                why = "the other nodes are down or not upgraded; keep this node running until one is back"
+                why = "the other nodes are down; keep this node running until one is back"
                 return (f"the modules and files of this deploy are on this node only, because {why}",)
         return ()
 

@@ -11,7 +11,6 @@ from consensus.state.cluster import ClusterState, Outcome
 from consensus.state.commands import Command, DeleteSecrets, EncryptedEntry, PutSecrets, PutServices
 from consensus.state.own_secrets import OWN_PREFIX, own_id, public_id, stored_id, withheld
 from consensus.state.records import SecretRecord
-from consensus.state.schema_gates import SchemaGate
 from consensus.state.secret_pins import changed_pins, users_of, versions_of
 from node.cluster.secrets.encryption_interface import Vault
 from node.cluster.secrets.key_rotation import KeyRotation
@@ -85,7 +84,7 @@ class SecretControl:
     async def set_own(self, secret: SecretId, value: bytes, *, request_id: RequestId, by: Author) -> SecretId:
         """Store one of Orca's own secrets, given by its public ID, and return where it is. Raises like `set`."""
         _check({secret: value})
-        is_in_place = self._state.schema < SchemaGate.OWN_SECRETS or secret in withheld(self._state)
+        is_in_place = secret in withheld(self._state)
         stored = secret if is_in_place else own_id(secret)
         if not is_in_place and secret in self._state.secrets:  # it replaces an ordinary one, if that is unused
             await self.delete((secret,), request_id=RequestId(f"{request_id}/replace"), by=by)

@@ -11,12 +11,10 @@ from msgspec.structs import replace
 from consensus.state.commands import EncryptedEntry, PutSecrets, PutServices
 from consensus.state.records import ServiceRecord
 from consensus.state.releases import services_of
-from consensus.state.schema import explain_lag
-from consensus.state.schema_gates import SchemaGate
 from node.cluster.secrets.encryption_interface import Vault
 from node.core.credential_masking import MASK
 from node.core.proposer import Proposer
-from orca.errors import InvalidRequestError, PayloadTooLargeError, UpgradePendingError
+from orca.errors import InvalidRequestError, PayloadTooLargeError
 from orca.model.ids import ProjectName, StateRevision
 from orca.model.image_pin import without_pin
 from orca.model.roles_and_ca_states import Author
@@ -43,7 +41,7 @@ class VariableStore:
             variables=variables.masked(MASK) if is_masked else variables,
             version=version,
             is_masked=is_masked,
-            can_store=state.schema >= SchemaGate.PROJECT_VARIABLES,
+            can_store=True,
             secrets=tuple(sorted(split_secret_id(secret)[1] for secret in own)),
             from_git=tuple(record.id for record in services_of(state, project) if _is_from_git(record)),
         )
@@ -73,10 +71,6 @@ class VariableStore:
         return msgspec.json.decode(content, type=ProjectVariables), record.version
 
     def _seal(self, project: ProjectName, variables: ProjectVariables) -> EncryptedEntry:
-        state = self.proposer.state
-        if state.schema < SchemaGate.PROJECT_VARIABLES:
-            lag = explain_lag(state, SchemaGate.PROJECT_VARIABLES) or "try again in a moment"
-            raise UpgradePendingError(f"variables can be stored only once every node is upgraded; {lag}")
         if not SECRET_NAME.fullmatch(project):
             raise InvalidRequestError(f"invalid project name {project[:80]!r}")
         content = msgspec.json.encode(variables)

@@ -22,7 +22,6 @@ from typing import NamedTuple
 
 from consensus.state.cluster import ClusterState
 from consensus.state.records import RevisionRecord
-from consensus.state.schema_gates import SchemaGate
 from node.cluster.pki.envelope_encryption import NONCE_BYTES, decrypt_content, encrypt_content
 from node.cluster.secrets.credential_keys import CredentialKeys
 from node.core.credential_masking import CIPHERTEXT, KnownValues, ciphertexts_in
@@ -75,9 +74,8 @@ class SpecCredentials:
     async def request_keys(self) -> list[bytes]:
         """Return the keys for the digests of requests that this node can get, newest first."""
         keys = []
-        if self._state().schema >= SchemaGate.SPEC_CREDENTIALS:
-            with contextlib.suppress(NotAvailableError):  # a lost key must not block the changes that repair a cluster
-                await self.keys.current()
+        with contextlib.suppress(NotAvailableError):  # a lost key must not block the changes that repair a cluster
+            await self.keys.current()
         for version in range(max(self._state().data_keys, default=0), 0, -1):
             with contextlib.suppress(NotAvailableError):
                 keys.append(_subkey(self.keys.get(version), b"request"))

@@ -13,7 +13,6 @@ import trio
 
 from consensus.state.commands.spec_credentials import EncryptedRevision, EncryptRevisions
 from consensus.state.records import RevisionRecord
-from consensus.state.schema_gates import SchemaGate
 from node.cluster.secrets.spec_credentials import SpecCredentials, stored_revisions, stored_specs
 from node.core.credential_masking import MASK, KnownValues, ciphertexts_in, fits_mask
 from node.core.proposer import Proposer
@@ -47,8 +46,6 @@ class SpecEncryption:
 
     async def for_deploy(self, specs: Sequence[ServiceSpec], declared: Collection[str]) -> tuple[ServiceSpec, ...]:
         """Return `specs` as they are stored, and encrypt their values in earlier revisions too. Idempotent."""
-        if self._proposer.state.schema < SchemaGate.SPEC_CREDENTIALS:
-            return tuple(specs)
         encrypted: dict[ServiceId, ServiceSpec] = {}
         for project in dict.fromkeys(spec.project for spec in specs):
             arriving = [spec for spec in specs if spec.project == project]
@@ -91,18 +88,14 @@ class SpecEncryption:
         return await trio.to_thread.run_sync(KnownValues, specs, (*values, *declared, *replaced))
 
     async def run(self, decided: Wakeup) -> None:
-        """Encrypt what was stored before the schema allowed it, until cancelled. `decided` signals state changes."""
+        """Encrypt what earlier releases stored in plain text, until cancelled. `decided` signals state changes."""
         checked: dict[ProjectName, list[ServiceSpec]] = {}
         checked_at = None
         while True:
             heard = decided.count
             has_failed = False
             state = self._proposer.state
-            if (
-                state.schema >= SchemaGate.SPEC_CREDENTIALS
-                and state.plan_revision != checked_at
-                and self._is_responsible()
-            ):
+            if state.plan_revision != checked_at and self._is_responsible():
                 checked_at, present = state.plan_revision, dict[ProjectName, list[ServiceSpec]]()
                 for record in state.services.values():
                     present.setdefault(record.spec.project, []).append(record.spec)

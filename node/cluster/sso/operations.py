@@ -14,7 +14,6 @@ from consensus.state.apply import apply
 from consensus.state.commands.sso import PutSso, RevokeSsoUser, SignIn, SsoCommand
 from consensus.state.handlers.results_and_validation import NAME_MAX
 from consensus.state.handlers.sso import PRINCIPALS_MAX
-from consensus.state.schema_gates import SchemaGate
 from consensus.state.sso_access import access_for
 from consensus.state.sso_users import name_for, stored_names
 from node.api.auth_throttle import FailureLimiter, client_key
@@ -186,7 +185,7 @@ class SingleSignOn:
         command = SignIn(
             **self.proposer.stamp(author),
             issuer=settings.issuer,
-            subject=subject if state.schema >= SchemaGate.SSO_SUBJECTS else "",
+            subject=subject,
             user=identity.name,
             principals=tuple(principals[:PRINCIPALS_MAX]),
             token=token.id,

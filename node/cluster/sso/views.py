@@ -5,9 +5,8 @@ from collections import Counter
 from msgspec.structs import asdict, replace
 
 from consensus.state.cluster import ClusterState
-from consensus.state.schema_gates import SchemaGate
 from consensus.state.sso_access import access_for, is_admin
-from consensus.state.sso_users import adopt_owners, known_users, present_name, user_id
+from consensus.state.sso_users import known_users, present_name, user_id
 from orca.errors import ConflictError
 from orca.model.core_api_view import Observation
 from orca.model.sso import CredentialKind, FormerUserView, SsoCredential, SsoReply, SsoUserView, redirect_uris_of
@@ -17,16 +16,6 @@ from orca.model.units import WallMs
 def copy_of(state: ClusterState) -> ClusterState:
     """Return a copy to which commands can be applied."""
     return ClusterState(**asdict(state.freeze()))
-
-
-def _with_owners(state: ClusterState) -> ClusterState:
-    """Return `state` with the owners that a cluster derives only at the end of its upgrade."""
-    if state.schema >= SchemaGate.SSO_SUBJECTS:
-        return state
-
-    upgraded = copy_of(state)
-    adopt_owners(upgraded, SchemaGate.SSO_SUBJECTS)
-    return upgraded
 
 
 def dashboard_urls(state: ClusterState) -> tuple[str, ...]:
@@ -40,7 +29,7 @@ def dashboard_urls(state: ClusterState) -> tuple[str, ...]:
 def find_user(state: ClusterState, text: str) -> str | None:
     """Return the name of the user whose ID, name or label is or was `text`. Raises ConflictError for several."""
     matches = {}
-    for name, user in known_users(_with_owners(state)).items():
+    for name, user in known_users(state).items():
         own_id = user_id(name, user)
         names = (name, *user.former_names)
         if text == own_id or text in names or f"{text}~{own_id}" in names:
@@ -56,7 +45,6 @@ def find_user(state: ClusterState, text: str) -> str | None:
 
 def describe(state: ClusterState, observation: Observation) -> SsoReply:
     """Return the settings, the rules, and the users with their credentials."""
-    state = _with_owners(state)
     credentials = _credentials(state, observation.at_ms)
     sessions = Counter(credential.user for credential in credentials if credential.kind is CredentialKind.SESSION)
     owners = {credential.user for credential in credentials}
@@ -103,11 +91,10 @@ def describe_change(before: ClusterState, after: ClusterState, observation: Obse
         if is_removed or (is_admin(before, name) and not is_admin(after, name)):
             demoted.add(name)
 
-    after = _with_owners(after)
     kept = {(credential.kind, credential.id) for credential in _credentials(after, observation.at_ms)}
     ended = []
     remaining = []
-    for credential in _credentials(_with_owners(before), observation.at_ms):
+    for credential in _credentials(before, observation.at_ms):
         # A node stays in the cluster, although only its join token says who brought it in.
         if credential.kind is not CredentialKind.NODE and (credential.kind, credential.id) not in kept:
             ended.append(credential)

@@ -139,14 +139,14 @@ class Tunnels:
         pause_s = RETRY_S
         while True:
             self._waiting = trio.CancelScope()
-            seen = (replica.state.schema, dict(replica.state.nodes))
+            seen = dict(replica.state.nodes)
             if await self._reconcile():
                 pause_s = RETRY_S
                 timeout_s = VERIFY_S if self._obstacle or self._device.mtu else math.inf
             else:
                 timeout_s, pause_s = pause_s, min(pause_s * 2, VERIFY_S)
             with self._waiting, trio.move_on_after(timeout_s):
-                while seen == (replica.state.schema, replica.state.nodes):
+                while seen == replica.state.nodes:
                     await decided.wait(decided.count)
 
     def _repair(self) -> None:

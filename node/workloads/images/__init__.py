@@ -8,6 +8,4 @@ then in the registry, then on its peers, and never falls back to the name.
 There are three background tasks. `late_pinning` pins unpinned revisions from their running containers. `replication`
 keeps images that are in no registry on two nodes. `garbage_collection` removes the images that Orca built or pulled
 once no retained revision needs them.
-
-Pins need schema 2. Until it is active, a changed image is deployed under a unique alias.
 """

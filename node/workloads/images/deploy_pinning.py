@@ -9,8 +9,6 @@ import trio
 
 from consensus.driver import ReplicaDriver
 from consensus.state.cluster import ServiceRecord
-from consensus.state.schema_gates import SchemaGate
-from node.cluster.replication.wait_for_schema import POLL_S, wait_for_schema
 from node.workloads.images import pin_policy
 from node.workloads.images.locate_in_cluster import ImageSearch
 from node.workloads.images.peer_rpc import FindImage, ImagePeers, InspectReplica
@@ -23,19 +21,17 @@ from orca.model.ids import NodeId, ProjectName, ServiceId, display_name
 from orca.model.image_pin import (
     UNBUILT,
     ImagePin,
-    alias_of,
     image_of,
     pin_of,
     short_digest,
-    with_image,
     with_pin,
-    without_alias,
 )
 from orca.model.image_reference import parse_reference
 from orca.model.registry_view import RegistryLoginRequest
-from orca.model.spec import LIFECYCLE_PENDING, PullPolicy, ServiceSpec, template_hash, without_lifecycle_options
+from orca.model.spec import PullPolicy, ServiceSpec, template_hash
 
 LATE_PIN_WAIT_S: Final = 4.0
+POLL_S: Final = 0.05
 CONCURRENT_SERVICES_MAX: Final = 16
 
 
@@ -88,7 +84,6 @@ class Resolution:
         specs = list(self._request.specs)
         if not any(map(image_of, specs)):
             return self._request
-        lag = await wait_for_schema(self._replica, SchemaGate.IMAGE_PINS)
         if problem := await self._lookup.wait_for_engine():
             self.warnings.append(f"the images on this node were not checked for changes: {problem}")
         errors: dict[int, OrcaError] = {}
@@ -97,7 +92,7 @@ class Resolution:
         async def resolve(index: int, spec: ServiceSpec) -> None:
             try:
                 async with limiter:
-                    specs[index] = await self._alias(spec) if lag else with_pin(spec, await self._pin(spec))
+                    specs[index] = with_pin(spec, await self._pin(spec))
             except OrcaError as error:
                 errors[index] = error
 
@@ -108,14 +103,7 @@ class Resolution:
         if errors:
             raise errors[min(errors)]
         self.warnings.sort()
-        if lag:
-            self.warnings.append(
-                f"images are not pinned, and their VOLUME data is not protected, until every node is upgraded: {lag}"
-            )
-            if specs != (plain := list(map(without_lifecycle_options, specs))):
-                specs = plain
-                self.warnings.append(LIFECYCLE_PENDING)
-        elif not self._is_plan:
+        if not self._is_plan:
             await self._store_logins()
         return msgspec.structs.replace(self._request, specs=tuple(specs))
 
@@ -164,8 +152,7 @@ class Resolution:
 
         That can count against a registry's pull limit, so it is done only where it affects placement.
         """
-        is_supported = self._replica.state.schema >= SchemaGate.ARCHITECTURES
-        if pin.origin is None or pin.architectures or self._is_plan or not (self._is_mixed and is_supported):
+        if pin.origin is None or pin.architectures or self._is_plan or not self._is_mixed:
             return pin
         if not pin.is_local:
             return pin.with_architectures(await self._search.architectures(self._query(spec), pin.digest))
@@ -305,32 +292,6 @@ class Resolution:
             while not pin_of(self._replica.state.services.get(spec.id, record).spec).digest:  # noqa: ASYNC110
                 await trio.sleep(POLL_S)
         return running
-
-    async def _alias(self, spec: ServiceSpec) -> ServiceSpec:
-        """Rename the image if it may have changed: nodes that predate pins compare and fetch images by name."""
-        image, state = image_of(spec), self._replica.state
-        reference, record = parse_reference(image), state.services.get(spec.id)
-        if reference in self._builds:
-            return with_pin(spec, ImagePin(digest=UNBUILT))
-        is_kept = pin_policy.inherited_pin(state, spec, keep_images=self._request.keep_images) is not None
-        if is_kept or reference.digest or without_alias(image) != image or pin_policy.is_image_id(image):
-            return spec
-        if record is not None and not pin_policy.names_same_image(record.spec, image):
-            record = None
-        found = await self._find(spec, Previous())
-        running = [] if record is None else await self._running_images(record)
-        if found is None or not pin_policy.needs_alias(found, self._query(spec).pull, record, running):
-            return spec if record is None else with_image(spec, image_of(record.spec))
-        alias = alias_of(reference.name, found.pin)
-        if found.pin.is_local and not self._is_plan:
-            engine = self._lookup.engine
-            if engine is None or (local := await engine.inventory.find(image, found.pin)) is None:
-                raise ImageNotFoundError(
-                    f"{display_name(spec.id)}: image {image} has changed on another node; nothing was changed",
-                    hint="until every node is upgraded, deploy through the node that has the new image",
-                )
-            await engine.inventory.name(local, alias)
-        return with_image(spec, alias)
 
     async def _store_logins(self) -> None:
         for (registry, project), credentials in sorted(self._search.logins.items()):

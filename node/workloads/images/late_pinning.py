@@ -10,7 +10,6 @@ import trio
 from consensus.driver import ReplicaDriver
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import PinImage
-from consensus.state.schema_gates import SchemaGate
 from node.core.proposer import raise_if_rejected
 from node.core.wakeup import Wakeup
 from node.workloads.images.tag_resolution import ImageLookup, query_of
@@ -29,8 +28,6 @@ RETRY_S: Final = 0.5
 
 def unpinned_allocations(state: ClusterState, node: NodeId) -> list[tuple[Allocation, ServiceSpec]]:
     """List a node's allocations whose image no node has described yet."""
-    if state.schema < SchemaGate.IMAGE_PINS:
-        return []
     own = (one for one in state.allocation_table.of_node(node).values() if one.desired is DesiredStatus.RUNNING)
     return [(one, spec) for one in own if image_of(spec := state.spec_of(one)) and pin_of(spec).origin is None]
 

@@ -165,23 +165,3 @@ def is_image_id(image: str) -> bool:
 def is_same_image(one: ImagePin, other: ImagePin) -> bool:
     """Return whether two pins have the same digest or the same content."""
     return one.digest == other.digest or (bool(one.fingerprint) and one.fingerprint == other.fingerprint)
-
-
-def needs_alias(
-    found: Candidate, pull: PullPolicy, record: ServiceRecord | None, running: Collection[ImagePin | None]
-) -> bool:
-    """Return whether a deploy without pins must rename the image to be sure that `found` runs.
-
-    `record` is the service if it already has this image name. `running` are the images of its replicas; None if
-    unknown.
-    """
-    if running and all(one is not None and is_same_image(one, found.pin) for one in running):
-        return False
-    if found.evidence is Evidence.BUILD or pull is PullPolicy.ALWAYS:
-        return True
-    if record is None or found.pin.origin is None or found.evidence is Evidence.REGISTRY:
-        return False
-    beside = [one for one in running if one and one.origin and one.origin.node == found.pin.origin.node]
-    if beside and without_alias(image_of(record.spec)) == image_of(record.spec):
-        return not is_same_image(beside[0], found.pin)
-    return found.since_ms > min(one.at_ms for one in record.revisions if one.template == record.current.template)

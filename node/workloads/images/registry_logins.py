@@ -8,8 +8,6 @@ import structlog
 
 from consensus.driver import ReplicaDriver
 from consensus.state.approvals import is_unlimited
-from consensus.state.schema_gates import SchemaGate
-from node.cluster.replication.wait_for_schema import wait_for_schema
 from node.cluster.secrets import Secrets
 from node.core.egress import ALLOW_HINT, Egress
 from node.core.egress_connector import Guard
@@ -65,8 +63,6 @@ class RegistryLogins:
             raise InvalidRequestError(f"invalid project {request.project[:80]!r}: use letters, digits and '-'")
         if not (credentials.identity_token or (credentials.username and credentials.password)):
             raise InvalidRequestError(f"the login for {registry} needs a user name and a password")
-        if lag := await wait_for_schema(self._replica, SchemaGate.REGISTRY_LOGINS):
-            raise NotAvailableError(f"registry logins need every node to be upgraded: {lag}")
         guard = None
         if not is_unlimited(self._replica.state, by.actor):
             guard = self._egress.for_registry(request.project, registry)

@@ -9,7 +9,6 @@ import msgspec
 import trio
 
 from consensus.state.cluster import ClusterState
-from consensus.state.schema_gates import SchemaGate
 from consensus.state.update_queries import rehearsed_project
 from node.core.egress import ALLOW_HINT, Egress
 from node.core.egress_connector import Guard
@@ -137,7 +136,7 @@ class ImageLookup:
                 return None  # its own deploy was superseded or rejected, or is still to come
             origin = msgspec.structs.replace(build.origin, node=self._node)
             pin = ImagePin(digest=CONTENT_PREFIX + found.fingerprint, volumes=found.volumes, origin=origin)
-            pin = self._storable(pin, linux_architectures([found.platform]))
+            pin = pin.with_architectures(linux_architectures([found.platform]))
             evidence = Evidence.OWN_TAG if build.is_deployed else Evidence.BUILD
             return Candidate(pin=pin, evidence=evidence, since_ms=found.created_at_ms)
         pin = await self._pin(query, found)
@@ -186,14 +185,7 @@ class ImageLookup:
         origin = ImageOrigin(fingerprint=found.fingerprint, node=self._node, version=found.version)
         pin = ImagePin(digest=digest or CONTENT_PREFIX + found.fingerprint, volumes=found.volumes, origin=origin)
         # A registry may have the same digest for other architectures too.
-        return self._storable(pin, linux_architectures([found.platform]) if pin.is_local else ())
-
-    def _storable(self, pin: ImagePin, architectures: tuple[str, ...]) -> ImagePin:
-        """Return the pin with `architectures`, but without the fields that some node would reject."""
-        schema = self._egress.state().schema
-        if pin.origin is not None and schema < SchemaGate.IMAGE_VERSIONS:
-            pin = msgspec.structs.replace(pin, origin=msgspec.structs.replace(pin.origin, version=""))
-        return pin.with_architectures(architectures if schema >= SchemaGate.ARCHITECTURES else ())
+        return pin.with_architectures(linux_architectures([found.platform]) if pin.is_local else ())
 
     async def registry(
         self,
@@ -278,7 +270,7 @@ class ImageLookup:
                 pin = await fetch_pin(reference, credentials, platform, guard)
             else:
                 pin = await self._fetch_pin(query, credentials, platform, guard)
-            return self._storable(pin, pin.architectures)
+            return pin
         except (ForbiddenError, ImageNotFoundError, NotAvailableError) as error:
             is_throttled = depth is Depth.ROUTINE and isinstance(error.__cause__, RateLimitedError)
             if engine is None or is_denial(error) or is_throttled:
@@ -310,4 +302,4 @@ class ImageLookup:
             return pin
         found = await engine.inventory.with_settings(found)
         origin = ImageOrigin(fingerprint=found.fingerprint, version=found.version)
-        return self._storable(ImagePin(digest=pin.digest, volumes=found.volumes, origin=origin), ())
+        return ImagePin(digest=pin.digest, volumes=found.volumes, origin=origin)

@@ -47,17 +47,17 @@ class ReadLog(_Request, frozen=True, kw_only=True, tag="log"):
 
 
 class ReadCpuTime(_Request, frozen=True, kw_only=True, tag="cpu"):
-    """Asks how much CPU time a replica has used. Since schema 7."""
+    """Asks how much CPU time a replica has used."""
 
     allocation: AllocationId
 
 
 class WatchFiles(_Request, frozen=True, kw_only=True, tag="watch"):
-    """Begins to record which files a stopped rehearsal uses in its next run. Since schema 7."""
+    """Begins to record which files a stopped rehearsal uses in its next run."""
 
 
 class CompareFiles(_Request, frozen=True, kw_only=True, tag="files"):
-    """Asks which data of the control a release ignores. The control gets it too, once it works. Since schema 7."""
+    """Asks which data of the control a release ignores. The control gets it too, once it works."""
 
 
 class Prepare(_Request, frozen=True, kw_only=True, tag="prepare"):

@@ -13,7 +13,6 @@ from consensus.state.backup_queries import item_name
 from consensus.state.commands import ChangeSettings
 from consensus.state.commands.backups import RecordRestoreProgress, SetBackupRepository
 from consensus.state.repository_records import RepositorySettings
-from consensus.state.schema import check_proposable
 from node.app_data.backups.destination_checks import is_off_hosts
 from node.app_data.backups.repository.catalog import VOLUME, Catalog, Manifest, Part
 from node.app_data.backups.repository.peer_rpc import WriteVolume
@@ -66,7 +65,6 @@ class RepositoryOperations:
         changes, access = _changes(request), request.access
         known = self._runner.record if access is None else self._proposer.state.known_backups.repository
         command = SetBackupRepository(**self._proposer.stamp(by), runner=self._runner.node)
-        check_proposable(self._proposer.state, command)
         if access is not None:
             access = replace(access, url=parse_repository(access.url).url)
             is_new = known is None or known.settings.url != access.url

@@ -9,7 +9,6 @@ from msgspec.structs import replace
 
 from consensus.state.backup_queries import is_standby_copy
 from consensus.state.cluster import ClusterState
-from consensus.state.schema_gates import SchemaGate
 from consensus.state.volume_groups import allocations_using
 from node.app_data.backups.postgres_backup import find_data_directory
 from node.app_data.backups.reader_factory import Exec
@@ -25,7 +24,7 @@ from orca.model.storage import volumes_of, written_volumes
 
 def archives_wal(state: ClusterState) -> bool:
     """Return whether the cluster keeps WAL in its repository, if it has one. A drill only reads that."""
-    return state.schema >= SchemaGate.WAL_ARCHIVE and not state.settings.is_drill
+    return not state.settings.is_drill
 
 
 def containers_writing(state: ClusterState, node: NodeId, volume: str) -> list[Allocation]:

@@ -11,7 +11,6 @@ from msgspec.structs import replace
 
 from consensus.state.backup_queries import needed_sources
 from consensus.state.repository_records import ItemStatus
-from consensus.state.schema_gates import SchemaGate
 from node.app_data.backups.archive_contents import PreparedBackup, write
 from node.app_data.backups.coverage import BackupItem, built_images, coverage, groups
 from node.app_data.backups.omissions import listed
@@ -190,7 +189,7 @@ class BackupWriter:
                 copy=part.copy,
                 at_ms=part.at_ms,
                 method=part.method,
-                omissions=part.omissions if self._session.state.schema >= SchemaGate.BACKUP_OMISSIONS else (),
+                omissions=part.omissions,
             )
         status = self._session.record.status
         await self._session.update_status(

@@ -8,7 +8,6 @@ from typing import Final, assert_never
 import trio
 
 from consensus.state.commands.volume_transfers import ReportCleanup
-from consensus.state.schema_gates import SchemaGate
 from consensus.state.transfer_records import Cleanup, LeftoverRecord
 from consensus.state.volume_groups import owners
 from node.app_data.volumes.transfer.context import TransferContext, failure_text
@@ -51,7 +50,7 @@ async def clean_up(
                 message += f". It last changed {describe_lost_span(copy_ms, max(writes))} after the promoted copy"
             context.record(EventKind.VOLUME_SET_ASIDE, message, Severity.WARNING, subject=leftover.volume.id)
         if not failure or failure != leftover.failure:
-            last_ms = max(writes, default=None) if context.state.schema >= SchemaGate.LOSS_WINDOW else None
+            last_ms = max(writes, default=None)
             await context.settle(
                 ReportCleanup(
                     at_ms=context.clock.wall(), leftover=key, place=place, failure=failure, last_write_at_ms=last_ms

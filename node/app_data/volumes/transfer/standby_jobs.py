@@ -7,7 +7,6 @@ import trio
 
 from consensus.scheduler.moves.volume_moves import finished_users
 from consensus.state.commands.volume_transfers import ExtendStandby, FailMove, ReportRefresh, SwitchOwner
-from consensus.state.schema_gates import SchemaGate
 from consensus.state.transfer_records import MoveRecord, StandbyRecord
 from consensus.state.volume_groups import added_volumes
 from node.app_data.volumes.transfer.context import TransferContext, failure_text
@@ -63,7 +62,7 @@ class StandbyJobs:
                     data_at_ms=None if complete is None else complete.data_at_ms,
                     pause_ms=pause_ms,
                     failure=failure,
-                    main_volume=main if context.state.schema >= SchemaGate.VOLUME_IDENTITY else "",
+                    main_volume=main,
                 )
             )
             due_at = (

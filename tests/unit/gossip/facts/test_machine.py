@@ -388,15 +388,6 @@ def test_urgent_fact_does_not_wait_for_the_push_interval(is_urgent: bool, due_at
     assert machine.deadline() > due_at, "a burst is batched"
 
 
-def test_writer_keeps_to_the_limits_of_legacy_peers_until_there_are_none() -> None:
-    machine, value = lonely(), bytes(60 * 1024)
-    for key in "abcd":
-        machine.step(FactWritten(key=key, value=value, has_legacy_peers=True), Instant(0.0))
-    with pytest.raises(NotAvailableError, match="262144 bytes"):
-        machine.step(FactWritten(key="e", value=value, has_legacy_peers=True), Instant(0.0))
-    machine.step(FactWritten(key="e", value=value), Instant(0.0))
-
-
 def test_statuses_of_a_full_node_are_accepted_at_once() -> None:
     machine = lonely()
     hear(machine, delta(*(Item(f"status/{number}", number, bytes(1000)) for number in range(1, 2501))))

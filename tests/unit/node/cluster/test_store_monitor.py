@@ -23,7 +23,7 @@ class Host:
         self.node.store_failed("the disk is full")
 
     def restart(self):
-        recorder = EventRecorder(self, self, lambda: 4)
+        recorder = EventRecorder(self, self)
         self.node = LocalNode(make_node("a"), WatchedObservedTable(), recorder, lambda _: None, lambda: None)
 
     def wall(self):

@@ -116,14 +116,6 @@ async def test_new_node_opens_nothing_before_it_has_heard_from_another(cluster):
     assert await cluster.answers() == {"n3": None}
 
 
-async def test_peer_of_an_earlier_release_closes_nothing(cluster):
-    cluster.state.schema = 5
-    cluster.state.nodes["old"] = SimpleNamespace(name="old", schema=5, is_witness=False)
-    cluster.observed.nodes["old"] = None
-    cluster.start("n1")
-    assert await cluster.answers() == {"n1": True}
-
-
 async def test_idle_nodes_do_not_talk_and_without_ports_read_nothing(cluster):
     await restrict(cluster)
     await cluster.answers()

@@ -79,7 +79,7 @@ class Parts:
             environment=environment,
             blobs=None,
             events=self.events,
-            record=EventRecorder(self.events, clock, lambda: 2),
+            record=EventRecorder(self.events, clock),
             observed=self.observed,
         )
         self.cluster = ClusterServices(self.context, log, started, self.facts, lambda: None)

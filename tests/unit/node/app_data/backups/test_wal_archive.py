@@ -186,12 +186,11 @@ def test_impossible_report_of_a_container_is_rejected(changes):
         msgspec.convert(REPORT | changes, ServerReport)
 
 
-def test_neither_a_drill_nor_a_cluster_with_released_nodes_archives():
+def test_drill_does_not_archive():
     state = ClusterState(schema=SCHEMA)
     assert archives_wal(state)
     state.settings = replace(state.settings, is_drill=True)
     assert not archives_wal(state)
-    assert not archives_wal(ClusterState(schema=3))
 
 
 class Site(wal_shipper.WalShipper):

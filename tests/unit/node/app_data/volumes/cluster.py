@@ -3,6 +3,7 @@
 from msgspec.structs import replace
 
 from consensus.state.commands import AdmitNode, RaiseSchema, RemoveNode
+from consensus.state.commands.base import SCHEMA
 from orca.model.allocation import DesiredStatus
 from orca.model.spec import MountKind, MountSpec
 from tests.support.consensus.desired_state import make_spec
@@ -35,8 +36,8 @@ class Cluster(Admitted):
 
     def upgrade(self):
         for node in self.nodes:
-            self.apply(AdmitNode(node=node.id, name=node.name, at_ms=self.at_ms, schema=2))
-        self.order(RaiseSchema, to=2)
+            self.apply(AdmitNode(node=node.id, name=node.name, at_ms=self.at_ms, schema=SCHEMA))
+        self.order(RaiseSchema, to=SCHEMA)
 
     def order(self, command, **fields):
         outcome = self.apply(command(**self._stamp(), **fields))

@@ -61,7 +61,7 @@ async def test_host_that_joins_again_reclaims_only_the_original_directory(tmp_pa
     cluster.apply(ConfirmVolume(at_ms=cluster.at_ms, volume=volume, node="n-a", fingerprint=fingerprint))
     cluster.remove_node("n-a")
     cluster.nodes += (make_node("d"),)
-    cluster.apply(AdmitNode(node="n-d", name="a", at_ms=cluster.at_ms, schema=2))
+    cluster.apply(AdmitNode(node="n-d", name="a", at_ms=cluster.at_ms, schema=cluster.state.schema))
     await run_once(cluster, "n-d")
     assert cluster.where() == (["n-d"] if is_same_disk else [])
 

@@ -3,7 +3,6 @@
 import pytest
 import trio
 
-from consensus.state.commands import AdmitNode
 from node.cluster.replication.blob_holders import held_blobs, ranked_holders
 from node.cluster.replication.blob_replication import BlobReplication
 from orca.errors import NotAvailableError, StoreFullError
@@ -56,11 +55,8 @@ async def test_deploy_fails_if_no_live_node_takes_a_copy(autojump_clock):
         await secure(four_nodes(), Peers("full", "hung", "full"))
 
 
-async def test_deploy_warns_if_the_other_nodes_are_down_or_older():
+async def test_deploy_warns_if_the_other_nodes_are_down():
     assert await secure(four_nodes(), Peers(), others=[])
-    mixed = Upgraded()
-    mixed.apply(AdmitNode(node="n-a", name="a", at_ms=mixed.at_ms, schema=3))
-    assert await secure(mixed, Peers(), others=["n-b"])
 
 
 def test_two_live_nodes_hold_the_blobs_of_every_retained_revision():
