@@ -2,10 +2,11 @@
 
 The log comes from the release's own scheduler and planners. It has releases, a switchover, a backup repository,
 restores from a snapshot and from WAL, a preview, encrypted credentials, updates of a followed tag, single sign-on,
-a takeover and a witness.
+stored variables, a project directory, a poll, a takeover and a witness.
 """
 
 import sys
+from types import SimpleNamespace
 
 import msgspec
 import trio
@@ -16,7 +17,10 @@ from consensus.state.commands import (
     CreateApiToken,
     CreateJoinToken,
     CreateWebhook,
+    PutServices,
     RemoveNode,
+    SettleWebhook,
+    SpecEntry,
     encode_command,
 )
 from consensus.state.commands.backups import RecordRepositoryStatus, SetBackupRepository
@@ -24,25 +28,31 @@ from consensus.state.commands.base import SCHEMA
 from consensus.state.commands.failover import RecordSetAside, SwitchProject
 from consensus.state.commands.following import RecordTags, SkipImages
 from consensus.state.commands.restores import CancelRestore, ForgetReplacedData, RestoreProject
-from consensus.state.commands.services_and_plans import RollbackProject
+from consensus.state.commands.services_and_plans import RemoveServices, RollbackProject
 from consensus.state.commands.spec_credentials import AddCredentialKey, EncryptedRevision, EncryptRevisions
 from consensus.state.commands.sso import PutSso, PutSsoRule, RevokeSsoUser, SignIn
+from consensus.state.commands.volumes import Reservation, ReserveVolumes
 from consensus.state.following_records import NewImage, TagRecord
 from consensus.state.repository_records import ItemStatus, RepositorySettings, RepositoryStatus
 from consensus.state.snapshot import encode_snapshot
+from node.cluster.secrets.project_variables import VariableStore
 from node.cluster.sso.identity import identity_of
+from node.services.updates.policy import Action
 from orca.model.api_token import SECRET_BYTES, SESSION_ID_PREFIX, make_api_token
 from orca.model.failover import FailoverSpec, HistorySpec, SnapshotId
 from orca.model.image_pin import ImagePin
 from orca.model.restore import SourceKind, VolumeSource
 from orca.model.roles_and_ca_states import ApiRole
 from orca.model.route_rules import RouteRules
-from orca.model.spec import RouteSpec
+from orca.model.sources.variables import Definition, LineKind, ProjectVariables
+from orca.model.spec import MountKind, MountSpec, RouteSpec
 from orca.model.sso import SsoRule, SsoSettings
+from orca.model.storage import volumes_of
 from orca.model.updates.findings import DatabaseFinding, Findings, PageFinding
 from orca.model.updates.progress import UpdatePhase
 from orca.model.updates.setting import UpdateSetting
 from tests.recorded.recordings import Piece, meaning
+from tests.support.consensus.desired_state import make_spec, template
 from tests.support.consensus.scheduler.failover_world import app
 from tests.support.consensus.scheduler.fake_world import make_node
 from tests.support.node.update_world import UpdateWorld
@@ -68,6 +78,9 @@ BASELINE = Findings(
     pages={"shop.example/": PageFinding(status=200, location="/login")},
     databases={"shop.sqlite": DatabaseFinding(is_readable=True, filled_tables=("orders",))},
 )
+DIRECTORY = "/var/lib/orca-projects/blog/uploads"
+PLAIN_VAULT = SimpleNamespace(seal=lambda _secret, value: (1, value), open=lambda _secret, _version, value: value)
+"""Encrypts nothing, so that a test can read what the release stored in a secret."""
 
 
 class RecordingWorld(World, UpdateWorld):
@@ -168,7 +181,8 @@ def follow_tag(world):
 
     find_new_image(world, 3)
     world.begin_update(followed_web(3))
-    world.take_step()
+    while world.step().action is not Action.RECORD_BASELINE:
+        world.take_step()
     world.report_phase(baseline=BASELINE)
     world.record_snapshot("rehearsing")
     world.go_to(UpdatePhase.APPLYING)
@@ -216,6 +230,36 @@ def use_single_sign_on(world):
         world.order_as(user, CreateApiToken, name=f"ci-{account}", role=ApiRole.ADMIN, **token_fields(f"api{account}"))
         world.order_as(user, CreateJoinToken, expires_at_ms=world.at_ms + 3_600_000, **token_fields(f"join{account}"))
     world.order_as(users["admin"], RevokeSsoUser, user=users["revoked"])
+
+
+def deploy_blog(world, password):
+    """Deploy a project that has a directory, with the variables of its checkout."""
+    mount = MountSpec(target="/uploads", kind=MountKind.BIND, source=DIRECTORY)
+    spec = make_spec(project="blog", mounts=(mount,), env={"RELEASE": str(len(password))})
+    (volume,) = volumes_of(spec)
+    if volume.id not in world.state.volumes:
+        reservation = Reservation(volume=volume.id, path=volume.path, nodes=("n-a",))
+        world.apply(ReserveVolumes(at_ms=world.at_ms, reservations=(reservation,), seeds={volume.id: digest(5)}))
+
+    lines = (
+        Definition(name="PASSWORD", template=password),
+        Definition(name="TITLE", kind=LineKind.COMMITTED),
+        Definition(name="DEBUG", kind=LineKind.REMOVED),
+    )
+    variables = ProjectVariables(environment={"TAG": "2"}, files={".env": lines}, is_complete=True)
+    command = PutServices(entries=(SpecEntry(spec=spec, template=template(spec)),), **world._stamp())
+    world.apply(VariableStore(world.proposer, PLAIN_VAULT).attach(command, {"blog": variables}))
+    world.run()
+
+
+def poll_repository(world):
+    """Deploy one commit by a poll, fail to deploy the next, and then lose the git host."""
+    world.set_secret("blog/hook")
+    hook = {"project": "blog", "repository": "https://git.example/sites", "domain": "", "secret": "blog/hook"}
+    world.order(CreateWebhook, webhook="poll", branch="main", directory="blog", poll_s=300, **hook)
+    world.order(SettleWebhook, webhook="poll", commit="a" * 40, fingerprint="f1")
+    world.order(SettleWebhook, webhook="poll", commit="b" * 40, error="no image", warnings=("a key is ignored",))
+    world.order(SettleWebhook, webhook="poll", commit="", error="the host does not respond")
 
 
 def lose_owner(world):
@@ -269,6 +313,12 @@ async def record():
     follow_tag(world)
     use_single_sign_on(world)
     world.record_snapshot("signed in")
+    deploy_blog(world, "first")
+    deploy_blog(world, "$${second}")
+    poll_repository(world)
+    world.record_snapshot("deployed from sources")
+    world.order(RemoveServices, services=("blog/web",))
+    world.run()
     lose_owner(world)
     world.record_snapshot("taken over")
     rely_on_witness(world)

@@ -1,6 +1,7 @@
 """The log and the snapshots of a release open whole, lead to the same state, and can be continued."""
 
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -8,15 +9,20 @@ from consensus.state.apply import apply
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import decode_command
 from consensus.state.commands.base import SCHEMA
+from consensus.state.commands.services_and_plans import RollbackProject
 from consensus.state.commands.updates import ReportUpdate
 from consensus.state.following_queries import new_images, updater_limit
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
 from consensus.state.sso_access import access_of
 from consensus.state.update_queries import checkpoint_of, is_rehearsal, is_shut, running_update
 from consensus.state.witnesses import relies_on_witness, witnesses
+from node.app_data.volumes.project_directories import DirectoryFinder
+from node.cluster.secrets.project_variables import VariableStore
 from orca.model.image_pin import ImagePin, pin_of
+from orca.model.sources.directories import DirectoriesRequest, RelativeDirectory
 from tests.recorded.recordings import READERS, covers, load, meaning
 from tests.recorded.state_fields import stored_fields
+from tests.recorded.state_log import DIRECTORY, PLAIN_VAULT
 
 STATE = Path(__file__).parent / "state"
 LOGS = {path.stem: load(path) for path in sorted(STATE.glob("*.json"))}
@@ -194,6 +200,45 @@ def test_witness_still_stands_in_for_a_server_and_the_owner_goes_on_alone(releas
     assert group.alone_since_ms > group.takeover.at_ms
     # A former standby that still counted could be elected without the owner's later writes.
     assert (group.synchronous, group.guarantors) == ((), ())
+
+
+def variables_of(state, project):
+    return VariableStore(SimpleNamespace(state=state), PLAIN_VAULT).read(project, is_masked=False).variables
+
+
+@pytest.mark.parametrize("release", releases_with("deployed from sources"))
+def test_project_still_has_its_variables_and_a_rollback_brings_the_earlier_ones_back(release):
+    state = state_of(release, "deployed from sources")
+    variables = variables_of(state, "blog")
+    assert (variables.environment, variables.is_complete) == ({"TAG": "2"}, True)
+    assert [(line.name, line.template, line.kind.value) for line in variables.files[".env"]] == [
+        ("PASSWORD", "$${second}", "own"),
+        ("TITLE", None, "committed"),
+        ("DEBUG", None, "removed"),
+    ]
+
+    stamp = {"request_id": "back", "at_ms": state.services["blog/web"].updated_at_ms, "actor": "ann"}
+    rollback = RollbackProject(project="blog", release=state.releases["blog"].number, **stamp)
+    assert not apply(state, state.revision + 1, rollback).error
+    assert variables_of(state, "blog").files[".env"][0].template == "first"
+
+
+@pytest.mark.parametrize("release", releases_with("deployed from sources"))
+def test_another_checkout_still_finds_the_directory_of_the_project(release):
+    state = state_of(release, "deployed from sources")
+    wanted = RelativeDirectory(relative="./uploads", local="/home/other/blog/uploads", mounts=())
+    finder = DirectoryFinder(state, "blog", "/var/lib/orca-projects", DirectoriesRequest(directories=(wanted,)))
+
+    (directory,) = finder.find({})
+    assert (directory.path, directory.is_new, directory.seed) == (DIRECTORY, False, digest(5))
+
+
+@pytest.mark.parametrize("release", releases_with("deployed from sources"))
+def test_poll_still_knows_what_it_deployed_and_what_failed(release):
+    hook = state_of(release, "deployed from sources").webhooks["poll"]
+    assert (hook.directory, hook.poll_s) == ("blog", 300)
+    assert (hook.commit, hook.head) == ("a" * 40, "b" * 40)
+    assert (hook.error, hook.fetch_error) == ("no image", "the host does not respond")
 
 
 @pytest.mark.parametrize("release", LOGS)

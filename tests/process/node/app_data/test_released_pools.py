@@ -1,6 +1,7 @@
 """The btrfs pools that a release wrote open whole, and replication and history go on from them."""
 
 import json
+import re
 import subprocess
 from pathlib import Path
 
@@ -79,6 +80,13 @@ async def test_both_copies_have_every_version_and_nothing_is_taken_for_garbage(d
     assert not await owner.has_changed(is_exact=True)
     (note,) = standby.aside.unreported()
     assert describe_files(standby.aside.path / note.name) == versions[0]["files"]
+
+
+def test_recordings_have_pools_with_each_size_of_metadata_blocks(recording, directory):
+    command = ["btrfs", "inspect-internal", "dump-super", directory / "owner/pool.img"]
+    superblock = subprocess.run(command, check=True, capture_output=True, text=True, env=btrfs.ENVIRONMENT).stdout
+    (block_bytes,) = re.findall(r"^nodesize\s+(\d+)$", superblock, re.MULTILINE)
+    assert int(block_bytes) == (16384 if recording.name in {"0.3.0", "0.4.0", "0.5.0"} else 4096)
 
 
 async def test_owner_finds_an_old_snapshot_and_sends_the_next_as_an_increment(directory, versions):
