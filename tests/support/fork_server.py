@@ -31,7 +31,8 @@ from tests.support.paths import ROOT
 PRELOADED = (
     *(one.module for one in SUBCOMMANDS),
     *(f"orca.commands.{name}" for name in ("deploy", "events", "exec", "logs", "plan", "ps", "remove", "status")),
-    *(f"orca.cli.{name}" for name in ("deploy_input", "main", "plan_diff", "progress", "response_tables")),
+    *(f"orca.cli.{name}" for name in ("main", "output.progress", "output.response_tables")),
+    *(f"orca.cli.services.{name}" for name in ("deploy_input", "plan_diff")),
     *(f"orca.specs.{name}" for name in ("compose.project", "file_loader", "service_file")),
     *("docker", "node.agent.main", "node.cluster.pki.join_client", "orca.client.synchronous_reads", "wasmtime"),
 )
