@@ -46,4 +46,4 @@ def _head(git: Path) -> str:
 
 
 def _read(path: Path) -> str:
-    return path.read_text(encoding="utf-8-sig").strip()
+    return path.read_text(encoding="utf-8").strip()

@@ -3,7 +3,6 @@
 No I/O: the caller reads the file. Each field documents its unit, default and trade-offs.
 """
 
-import codecs
 import enum
 import re
 from base64 import b64decode
@@ -12,12 +11,13 @@ from typing import Final, Literal
 
 import msgspec
 
-from orca.errors import UNREADABLE, InvalidConfigError, Problem
+from orca.errors import UNREADABLE, InvalidConfigError, InvalidRequestError, Problem
 from orca.model.allowed_hosts import parse_rule
 from orca.model.backup import BackupSection
 from orca.model.ingress_facts import host_address
 from orca.model.node import Transport
 from orca.model.remedy import RemedyAction
+from orca.text import decode_text
 
 _CLUSTER_NAME_MAX: Final = 64
 
@@ -710,12 +710,14 @@ def decode_config(text: bytes, *, filename: str) -> NodeConfig:
     """
     table = "prose"
     try:
-        document = msgspec.toml.decode(text.removeprefix(codecs.BOM_UTF8))
+        document = msgspec.toml.decode(decode_text(text, filename))
         if isinstance(ai := document.get("ai"), dict) and "summary" in ai:
             if "prose" in ai:
                 raise ValueError("[ai.summary] and [ai.prose] are the same table; remove [ai.prose]")
             table, ai["prose"] = "summary", ai.pop("summary")
         return msgspec.convert(document, NodeConfig, str_keys=True)
+    except InvalidRequestError as error:
+        raise InvalidConfigError(error.message, problems=error.problems, hint=error.hint) from error
     except (*UNREADABLE, ValueError) as error:
         # Name the table as the file spells it.
         message = re.sub(r"^ai\.summary|(?<=`\$\.)ai\.prose", f"ai.{table}", str(error))

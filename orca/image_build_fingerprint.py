@@ -17,6 +17,7 @@ from orca.errors import PayloadTooLargeError
 from orca.model.build import IMAGE_SCHEME, URL_PATTERN, BuildOptions
 from orca.model.core_api_view import ImageBuild
 from orca.specs.budget import Budget
+from orca.text import decode_text
 
 DOCKERFILE_BYTES_MAX: Final = 2**20
 ENTRIES_MAX: Final = 2_000_000
@@ -24,9 +25,7 @@ UNPACKED_BYTES_MAX: Final = 16 * 2**30
 _MODE_MASK: Final = 0o5755
 """Group write permission and the set-group-ID bit depend on where a repository was checked out."""
 _HEREDOC: Final = re.compile(r"""\d?<<-?["']?([A-Za-z_]\w*)["']?""")
-_SYNTAX: Final = re.compile(
-    rb"^(?:\xef\xbb\xbf)?[ \t]*(?:#|//)[ \t]*syntax[ \t]*=[ \t]*(\S+)", re.IGNORECASE | re.MULTILINE
-)
+_SYNTAX: Final = re.compile(r"^[ \t]*(?:#|//)[ \t]*syntax[ \t]*=[ \t]*(\S+)", re.IGNORECASE | re.MULTILINE)
 _VARIABLE: Final = re.compile(r"\$(?:(\w+)|\{(\w+)(?:\}|:?-([^}]*)\}?))")
 
 
@@ -87,7 +86,7 @@ def read_context(context: IO[bytes], build: ImageBuild) -> tuple[BuildSource, st
     shared = hashlib.sha256(ascii((options.url, sorted(entries.items()))).encode()).hexdigest()
     bases = images_used(dockerfile, build.args, options)
     downloads = _downloads(dockerfile, build)
-    named = [one.decode(errors="replace") for one in _SYNTAX.findall(dockerfile)]
+    named = _SYNTAX.findall(_text_of(dockerfile))
     frontends = (*named, *build.args.get("BUILDKIT_SYNTAX", "").split()[:1])
     if downloads or options.no_cache or options.no_cache_stages:
         return BuildSource("", bases, downloads, frontends), shared
@@ -172,8 +171,12 @@ def base_images(dockerfile: bytes, args: Mapping[str, str]) -> tuple[str, ...]:
     return tuple(dict.fromkeys(images))
 
 
+def _text_of(dockerfile: bytes) -> str:
+    return decode_text(dockerfile, "Dockerfile", is_lenient=True)
+
+
 def _instructions(dockerfile: bytes) -> list[list[str]]:
-    lines = (line.strip() for line in dockerfile.decode("utf-8-sig", "replace").splitlines())
+    lines = (line.strip() for line in _text_of(dockerfile).splitlines())
     text = "\n".join(line for line in lines if line and not line.startswith("#")).replace("\\\n", " ")
     found: list[list[str]] = []
     ends: list[str] = []

@@ -21,7 +21,7 @@ def main() -> None:
     from orca.cli.operating_system import exit_unless_unix, name_process
 
     exit_unless_unix()
-    _use_utf8()
+    _write_utf8()
     name_process()
     from orca.cli.interrupt import EXIT_INTERRUPTED, exit_on_interrupt
 
@@ -39,13 +39,11 @@ def main() -> None:
     sys.exit(code)
 
 
-def _use_utf8() -> None:
-    """Keep non-ASCII text from failing: restart in Python's UTF-8 mode if the locale is ASCII, and escape output."""
-    if sys.getfilesystemencoding() == "ascii" and sys.executable:
-        os.environ["PYTHONUTF8"] = "1"  # also for child processes
-        os.execv(sys.executable, [sys.executable, "-X", "utf8", *sys.orig_argv[1:]])  # noqa: S606
-    if isinstance(sys.stdout, io.TextIOWrapper):
-        sys.stdout.reconfigure(errors="backslashreplace")
+def _write_utf8() -> None:
+    """Write UTF-8 in any locale, so that no text fails to print and JSON is valid."""
+    for stream in (sys.stdout, sys.stderr):
+        if isinstance(stream, io.TextIOWrapper):  # a closed stream is None
+            stream.reconfigure(encoding="utf-8", errors="backslashreplace")
 
 
 def run(args: Sequence[str]) -> int:

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final
 from orca.cli.alerting.ask import CONVERSATION
 from orca.cli.parser_and_dispatch import Session, make_group, option, report_error, run_without_loop, subcommand
 from orca.cli.subcommands import ALIASES, SUBCOMMANDS, command_list, is_read_only, standard_form
+from orca.text import read_standard_input
 
 if TYPE_CHECKING:
     from orca.repl.cluster_cache import ClusterCache
@@ -89,7 +90,7 @@ def shell_command(session: Session, command: str | None) -> int:
     if command is not None:
         return shell.run_text(command, stops_at_failure=True)
     if not sys.stdin.isatty():
-        return shell.run_text(sys.stdin.read(), stops_at_failure=True)
+        return shell.run_text(read_standard_input(), stops_at_failure=True)
     return _interact(session, shell)
 
 

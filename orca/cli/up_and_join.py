@@ -4,7 +4,6 @@ import gc
 import sys
 from functools import partial
 from importlib import import_module
-from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from orca.cli.arguments.drill_options import DRILL_OPTIONS, check_drill_options
@@ -242,16 +241,14 @@ def _read_token(session: Session, token: str | None, token_file: str | None) -> 
 
     from orca.errors import InvalidRequestError
     from orca.model.join_token import TOKEN_ENV
+    from orca.text import read_text_file
 
     if token is not None and token_file is not None:
         raise InvalidRequestError("--token and --token-file are mutually exclusive")
     if token is not None:
         return token
     if token_file is not None:
-        try:
-            return Path(token_file).read_text("utf-8-sig").strip()
-        except (OSError, UnicodeDecodeError) as error:
-            raise InvalidRequestError(f"cannot read {token_file}: {error}") from error
+        return read_text_file(token_file).strip()
     found = session.console.environ.get(TOKEN_ENV, "")
     if found:
         return found

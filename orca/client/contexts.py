@@ -11,6 +11,7 @@ import msgspec
 
 from orca.atomic_files import replace_file
 from orca.errors import UNREADABLE, InvalidRequestError, NotFoundError
+from orca.text import decode_text
 
 DEFAULT_CONTEXT: Final = "default"
 """The built-in context, which finds the local node."""
@@ -69,8 +70,8 @@ class ContextStore:
         if not os.path.exists(self.path):  # noqa: PTH110 - also false in another user's home directory
             return Contexts(contexts={})
         try:
-            return msgspec.json.decode(self.path.read_text(encoding="utf-8-sig"), type=Contexts)
-        except (OSError, *UNREADABLE) as error:
+            return msgspec.json.decode(decode_text(self.path.read_bytes(), self.path.name), type=Contexts)
+        except (OSError, InvalidRequestError, *UNREADABLE) as error:
             raise InvalidRequestError(
                 f"cannot read the contexts in {self.path}: {error}",
                 hint="repair or delete the file, or bypass it with --node",

@@ -1,6 +1,5 @@
 """Client credentials: an API token and the CA to trust. Does not import trio."""
 
-import codecs
 from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -9,6 +8,7 @@ import msgspec
 
 from orca.client.node_discovery import NodeAddress
 from orca.errors import InvalidRequestError
+from orca.text import decode_text
 
 if TYPE_CHECKING:
     import ssl
@@ -43,7 +43,7 @@ class Credentials(msgspec.Struct, frozen=True, kw_only=True):
         except (OSError, ssl.SSLError) as error:
             raise InvalidRequestError(f"cannot use the CA file {self.ca_file}: {error}") from error
         if self.ca_file:
-            # Only nodes have certificates from this CA, and those of older releases carry no hostname.
+            # Only nodes have certificates from this CA, and a user may reach one under any name.
             context.check_hostname = False
         context.minimum_version = ssl.TLSVersion.TLSv1_2
         return context
@@ -79,7 +79,7 @@ def find_credentials(environ: Mapping[str, str], token: str | None = None, ca_fi
 def _read_token(path: str) -> str:
     try:
         with Path(path).open("rb") as file:
-            content = file.read(TOKEN_BYTES_MAX).removeprefix(codecs.BOM_UTF8).decode("ascii")
-    except (OSError, UnicodeDecodeError) as error:
+            content = file.read(TOKEN_BYTES_MAX)
+    except OSError as error:
         raise InvalidRequestError(f"cannot read the token file {path}: {error}") from error
-    return content.partition("\n")[0].strip()
+    return decode_text(content, path).partition("\n")[0].strip()

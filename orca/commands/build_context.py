@@ -24,6 +24,7 @@ from orca.model.core_api_view import ImageBuild
 from orca.model.storage import COPIES
 from orca.specs.file_loader import read_bounded
 from orca.specs.text_decoding import SPEC_BYTES_MAX
+from orca.text import decode_text
 
 _CHUNK_BYTES: Final = 1 << 18
 _BLOCK_BYTES: Final = 512
@@ -101,7 +102,8 @@ def _read_directory(root: Path, directory: str, rules: IgnoreRules) -> list[os.D
 
 def _read_rules(path: Path) -> IgnoreRules:
     try:
-        return IgnoreRules(read_bounded(path, SPEC_BYTES_MAX, "an ignore file").decode(errors="replace"))
+        content = read_bounded(path, SPEC_BYTES_MAX, "an ignore file")
+        return IgnoreRules(decode_text(content, str(path), is_lenient=True))
     except FileNotFoundError:
         return IgnoreRules("")
     except (OSError, ValueError) as error:

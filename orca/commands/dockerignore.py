@@ -105,12 +105,12 @@ def _pattern_lines(text: str) -> list[tuple[int, str]]:
     """List the patterns with their line numbers, as normalized paths. Exceptions keep their `!`."""
     patterns: list[tuple[int, str]] = []
     characters = 0
-    for number, raw_line in enumerate(text.removeprefix("\ufeff").split("\n"), 1):
+    for number, raw_line in enumerate(text.split("\n"), 1):
         line = raw_line.strip()
         is_comment = raw_line.startswith("#")
         # Docker finds no patterns in such a file, and silently sends the files that it was meant to keep out.
-        if "\0" in line or "\r" in line or ("\ufffd" in line and not is_comment):
-            raise ValueError(f"line {number}: save the file as UTF-8, with LF or CRLF line endings")
+        if "\0" in line or ("\ufffd" in line and not is_comment):
+            raise ValueError(f"line {number}: save the file as UTF-8")
         if is_comment or not line:
             continue
 

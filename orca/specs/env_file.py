@@ -3,6 +3,8 @@ r"""Parse env files, with the same results as Docker Compose.
 An unquoted value ends at the end of the line or at a `#` that follows a space. Quoted values may span lines.
 Single-quoted values are literal except for `\'`; double-quoted values support backslash escapes. Variables in unquoted
 and double-quoted values are expanded.
+
+Unlike in Compose, a bare carriage return ends a line too. Compose reads the lines after it as part of the value.
 """
 
 import re
@@ -12,14 +14,17 @@ from typing import Final, cast
 
 import msgspec
 
+from orca.errors import InvalidRequestError
 from orca.specs.budget import Budget
 from orca.specs.interpolation import InterpolationError, Interpolator
+from orca.text import decode_text
 
-_GAP: Final = r"[ \t\v\f\r\x85\xa0]"
-_SKIPPED: Final = re.compile(r"(?:\s++|#[^\n]*+)*+")
-_NAME: Final = re.compile(rf"(?:export{_GAP}+)?([\w.\-\[\]]+){_GAP}*(?:([=:]){_GAP}*|(?=\n|\Z|(?<={_GAP})#))")
+_GAP: Final = r"[ \t\v\f\x85\xa0]"
+_SKIPPED: Final = re.compile(r"(?:\s++|#[^\r\n]*+)*+")
+_NAME: Final = re.compile(rf"(?:export{_GAP}+)?([\w.\-\[\]]+){_GAP}*(?:([=:]){_GAP}*|(?=[\r\n]|\Z|(?<={_GAP})#))")
 _QUOTED: Final = {quote: re.compile(rf"{quote}((?:[^{quote}\\]|\\[\s\S])*+){quote}") for quote in "'\""}
-_UNQUOTED: Final = re.compile(r"[^\n]*")
+_UNQUOTED: Final = re.compile(r"[^\r\n]*")
+_LINE_END: Final = re.compile(r"\r\n?|\n")
 _ESCAPE: Final = re.compile(r"\\(0[0-9]{0,3}|[\s\S])")
 _ESCAPES: Final = dict(zip('abfnrtv"\\', '\a\b\f\n\r\t\v"\\', strict=True)) | {"$": "$$"}
 
@@ -51,6 +56,15 @@ class Assignment(msgspec.Struct, frozen=True, kw_only=True):
             return self.template if self.is_literal else interpolator.fill(self.template)
         except InterpolationError as problem:
             raise EnvTextError(self.line, str(problem)) from problem
+
+
+def decode_env(content: bytes, name: str) -> str:
+    """Return the text of the env file `name`. Raises EnvTextError."""
+    try:
+        # As in Compose, a quoted value keeps its carriage returns, unless they are the only line ends of the file.
+        return decode_text(content, name, keeps_line_ends=b"\n" in content)
+    except InvalidRequestError as error:
+        raise EnvTextError(error.problems[0].line, error.problems[0].message) from error
 
 
 def parse_env(
@@ -97,9 +111,9 @@ def parse_raw_env(text: str, budget: Budget | None = None) -> dict[str, str | No
     """Parse the format of `docker run --env-file`, in which everything after `=` is literal. Raises EnvTextError."""
     found: dict[str, str | None] = {}
     budget = budget or Budget()
-    _spend(budget, 1, steps=len(text) // 64 + text.count("\n") // 4)
-    for number, line in enumerate(text.split("\n"), 1):
-        name, mark, value = line.removesuffix("\r").lstrip().partition("=")
+    _spend(budget, 1, steps=len(text) // 64 + (text.count("\n") + text.count("\r")) // 4)
+    for number, line in enumerate(_LINE_END.split(text), 1):
+        name, mark, value = line.lstrip().partition("=")
         if name.startswith("#") or not (name or mark):
             continue
         if not name or " " in name or "\t" in name:
@@ -124,7 +138,7 @@ def assignments(text: str, budget: Budget) -> Iterator[Assignment]:
     at, line, counted = 0, 1, 0
     _spend(budget, 1, steps=len(text) // 64 + text.count("\\") // 2)
     while (at := _end_of(_SKIPPED, text, at)) < len(text):
-        line, counted = line + text.count("\n", counted, at), at
+        line, counted = line + len(_LINE_END.findall(text, counted, at)), at
         name = _NAME.match(text, at)
         if name is None:
             raise EnvTextError(line, "expected NAME=value; quote the whole value if it has quotes or several lines")

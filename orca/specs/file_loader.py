@@ -19,7 +19,7 @@ from orca.model.sources.variables import DEFAULT_FILE, VariablesReply
 from orca.model.spec import ServiceSpec
 from orca.specs.budget import FILE_STEPS, Budget
 from orca.specs.compose_project_name import NameSources, ProjectNames, former_name, project_of
-from orca.specs.env_file import Assignment, EnvTextError, evaluate, parse_env
+from orca.specs.env_file import Assignment, EnvTextError, decode_env, evaluate, parse_env
 from orca.specs.error_collector import Findings
 from orca.specs.named_pipe import read_pipe
 from orca.specs.parse_tree import Node, as_table, text_at
@@ -28,6 +28,7 @@ from orca.specs.stored_variables import VariableSources, WatchedVariables
 from orca.specs.text_decoding import SPEC_BYTES_MAX
 from orca.specs.text_loader import LoadedFile, read_sources, validate_readings
 from orca.specs.yaml_parser import parse_documents
+from orca.text import decode_text
 
 MODULE_BYTES_MAX: Final = 256 * 2**20
 _TREE: Final = "services"
@@ -137,9 +138,9 @@ def is_override_of(path: Path, base: Path) -> bool:
 def _peek(file: Path) -> Node | None:
     """Return the first document of a readable Compose file, without interpolation."""
     try:
-        text = read_bounded(file, SPEC_BYTES_MAX, "").decode("utf-8-sig") if _is_compose(file) else ""
+        text = decode_text(read_bounded(file, SPEC_BYTES_MAX, ""), str(file)) if _is_compose(file) else ""
         return next(iter(parse_documents(text, Findings("")) or ()), None)
-    except (OSError, ValueError, PayloadTooLargeError, InvalidSpecError):
+    except (OSError, ValueError, InvalidRequestError):
         return None
 
 
@@ -252,7 +253,7 @@ class _Loader:
         self, file: Path, sources: list[tuple[str, bytes]], variables: Mapping[str, str], findings: Findings
     ) -> None:
         if self.options.has_env_files and file.is_file():
-            text = read_bounded(file, SPEC_BYTES_MAX, "an environment file").decode("utf-8-sig", "replace")
+            text = decode_text(read_bounded(file, SPEC_BYTES_MAX, "an environment file"), str(file), is_lenient=True)
             names = set(re.findall(r"^(?:export )?(\w+)=", text, re.MULTILINE)) - variables.keys()
             words = {word for _, content in sources for word in re.findall(rb"\w+", content)}
             if used := sorted(name for name in names if name.encode() in words):
@@ -426,10 +427,6 @@ def read_env_text(file: Path, content: bytes | None = None) -> str:
     try:
         if content is None:
             content = b"" if file == Path("/dev/null") else read_bounded(file, SPEC_BYTES_MAX, "an environment file")
-        if b"\n" not in content:
-            content = content.replace(b"\r", b"\n")  # the line ends of classic Mac OS
-        return content.decode("utf-8-sig")
-    except UnicodeDecodeError as error:
-        raise EnvTextError(error.object.count(b"\n", 0, error.start) + 1, "the text is not valid UTF-8") from error
     except OSError as error:
         raise InvalidRequestError(f"cannot read {file}: {error.strerror or error}") from error
+    return decode_env(content, str(file))

@@ -2,14 +2,15 @@
 
 from typing import Final
 
-from orca.errors import PayloadTooLargeError, Problem
+from orca.errors import InvalidRequestError, PayloadTooLargeError, Problem
 from orca.specs.error_collector import Findings
+from orca.text import decode_text
 
 SPEC_BYTES_MAX: Final = 2**20
 
 
-def decode_text(text: bytes | str, filename: str, findings: Findings) -> str | None:
-    """Decode UTF-8 with or without a byte order mark, or record a problem. Raises PayloadTooLargeError."""
+def decode_spec(text: bytes | str, filename: str, findings: Findings) -> str | None:
+    """Return the text of a service file, or record a problem. Raises PayloadTooLargeError."""
     if len(text) > SPEC_BYTES_MAX:
         raise PayloadTooLargeError(
             f"{filename} has {len(text)} bytes; the limit for a service file is {SPEC_BYTES_MAX} (1 MiB)",
@@ -23,8 +24,7 @@ def decode_text(text: bytes | str, filename: str, findings: Findings) -> str | N
         findings.refuse(line, "", "unpaired Unicode surrogate", "Unicode text", file=filename)
         return None
     try:
-        return raw.decode("utf-8-sig")
-    except UnicodeDecodeError as problem:
-        line = raw.count(b"\n", 0, problem.start) + 1
-        findings.refuse(line, "", f"byte 0x{raw[problem.start]:02x} is not valid UTF-8", "UTF-8 text", file=filename)
+        return decode_text(raw, filename)
+    except InvalidRequestError as error:
+        findings.refuse(error.problems[0].line, "", error.problems[0].message, "UTF-8 text", file=filename)
         return None

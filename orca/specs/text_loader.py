@@ -23,7 +23,7 @@ from orca.specs.reader_types import Context, FileAccess, FileReading, ReadServic
 from orca.specs.relative_binds import RelativeBind, relative_binds
 from orca.specs.service_file import read_service_file
 from orca.specs.stored_variables import VariableSources, WatchedVariables
-from orca.specs.text_decoding import decode_text
+from orca.specs.text_decoding import decode_spec
 from orca.specs.toml_parser import parse_toml
 from orca.specs.yaml_parser import parse_documents
 
@@ -116,7 +116,7 @@ def read_text(  # noqa: PLR0913 - the inputs are independent
 def read_sources(sources: Sequence[tuple[str, bytes | str]], context: Context, names: NameSources) -> FileReading:
     """Parse one TOML file, or the Compose files of one project in merge order. `sources` are names and contents."""
     findings = context.findings
-    texts = [(name, decode_text(content, name, findings)) for name, content in sources]
+    texts = [(name, decode_spec(content, name, findings)) for name, content in sources]
     reading = FileReading(
         findings=findings,
         kind=_kind_of(texts[0][1] or "", texts[0][0]),

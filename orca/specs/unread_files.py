@@ -17,7 +17,7 @@ from orca.specs.budget import FILE_STEPS, Budget
 from orca.specs.error_collector import Findings
 from orca.specs.file_loader import check_inside, read_bounded
 from orca.specs.parse_tree import Node, as_list, as_table, text_at
-from orca.specs.text_decoding import SPEC_BYTES_MAX, decode_text
+from orca.specs.text_decoding import SPEC_BYTES_MAX, decode_spec
 from orca.specs.toml_parser import parse_toml
 from orca.specs.yaml_parser import parse_documents
 
@@ -97,7 +97,7 @@ def _parse(file: Path, fence: Path | None, budget: Budget) -> list[Node]:
         check_inside(file, fence)
     content = read_bounded(file, SPEC_BYTES_MAX, "a service file")
     findings.spend(1, steps=len(content) // 16)
-    text = decode_text(content, str(file), findings) or ""
+    text = decode_spec(content, str(file), findings) or ""
     documents = [parse_toml(text, findings)] if file.suffix.lower() == ".toml" else parse_documents(text, findings)
     if findings.problems:
         raise ValueError(findings.problems[0].message)

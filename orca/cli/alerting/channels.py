@@ -84,21 +84,18 @@ def _request(name: str, address: str, severity: str | None, project: str | None)
 def read_address(name: str, text: str) -> str:
     """Resolve `text` to an address: a literal, `@FILE`, or `-` for stdin. Blocks. Raises InvalidRequestError."""
     from getpass import getpass
-    from pathlib import Path
 
     from orca.errors import InvalidRequestError
+    from orca.text import decode_text, read_text_file
 
     if text.startswith("@"):
-        try:
-            found = Path(text[1:]).read_text("utf-8-sig").strip()
-        except (OSError, UnicodeDecodeError) as error:
-            raise InvalidRequestError(f"cannot read {text[1:]}: {error}") from error
+        found = read_text_file(text[1:]).strip()
     elif text != "-":
         found = text
     elif sys.stdin.isatty():
         found = getpass(f"Address for {name} (hidden): ").strip()
     else:
-        found = sys.stdin.readline().strip()
+        found = decode_text(sys.stdin.buffer.readline(), "standard input").strip()
     if not found:
         raise InvalidRequestError("the address is empty", hint="pass it as an argument, on stdin, or as @FILE")
     return found

@@ -47,17 +47,17 @@ def _read(path: str) -> "tuple[OwnRule, ...]":
     from orca.errors import InvalidRequestError
     from orca.specs.alert_file import load_alert_rules
     from orca.specs.file_loader import read_bounded
+    from orca.text import decode_text
 
     try:
         if path == "-":
             content = sys.stdin.buffer.read(FILE_BYTES_MAX + 1)[:FILE_BYTES_MAX]
         else:
             content = read_bounded(Path(path), FILE_BYTES_MAX, "an alert rules file")
-        return load_alert_rules(content.decode("utf-8-sig"), "standard input" if path == "-" else path)
     except OSError as error:
         raise InvalidRequestError(f"cannot read {path}: {error.strerror or error}") from error
-    except UnicodeDecodeError as error:
-        raise InvalidRequestError(f"{path} is not valid UTF-8") from error
+    name = "standard input" if path == "-" else path
+    return load_alert_rules(decode_text(content, name), name)
 
 
 def _show(reply: "OwnRulesReply", console: "Console") -> None:

@@ -167,11 +167,9 @@ def _gossip_section(section: "GossipSection", values: dict[str, Any]) -> "Gossip
 
 def _read_key(path: str, name: str) -> str:
     from orca.errors import InvalidRequestError
+    from orca.text import read_text_file
 
-    try:
-        key = Path(path).read_text("utf-8-sig").strip()
-    except (OSError, UnicodeDecodeError) as error:
-        raise InvalidRequestError(f"{name}: cannot read {path}: {error}") from error
+    key = read_text_file(path).strip()
     if not key:
         raise InvalidRequestError(f"{name}: {path} is empty; it must contain the key")
     return key

@@ -1,6 +1,5 @@
 """Read the cluster's recovery key from the user."""
 
-from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
@@ -15,12 +14,10 @@ def read_recovery_key(console: "Console", key_file: str | None) -> str:
     from getpass import getpass
 
     from orca.errors import InvalidRequestError
+    from orca.text import read_text_file
 
     if key_file is not None:
-        try:
-            return Path(key_file).read_text("utf-8-sig").strip()
-        except (OSError, UnicodeDecodeError) as error:
-            raise InvalidRequestError(f"cannot read {key_file}: {error}") from error
+        return read_text_file(key_file).strip()
     found = console.environ.get(KEY_ENV, "")
     if found:
         return found

@@ -291,16 +291,9 @@ def _show(reply: Any, console: "Console", draw: Any) -> None:
 
 
 def _read_key(path: str | None) -> str:
-    from pathlib import Path
+    from orca.text import read_text_file
 
-    from orca.errors import InvalidRequestError
-
-    if path is None:
-        return ""
-    try:
-        return Path(path).read_text("utf-8-sig").strip()
-    except (OSError, UnicodeDecodeError) as error:
-        raise InvalidRequestError(f"cannot read {path}: {error}") from error
+    return "" if path is None else read_text_file(path).strip()
 
 
 def _status(reply: "GossipReply", console: "Console") -> None:

@@ -240,12 +240,10 @@ def _read_client_secret() -> str:
     from getpass import getpass
 
     from orca.errors import InvalidRequestError
+    from orca.text import read_standard_input
 
-    if sys.stdin.isatty():
-        secret = getpass("Client secret (hidden): ").strip()
-    else:
-        secret = sys.stdin.buffer.read().decode("utf-8-sig", errors="replace").strip()
-
+    given = getpass("Client secret (hidden): ") if sys.stdin.isatty() else read_standard_input()
+    secret = given.strip()
     if not (secret and secret.isascii() and secret.isprintable()):
         raise InvalidRequestError(
             "the client secret must be one line of ASCII text",

@@ -89,14 +89,9 @@ async def _off(session: Session) -> None:
 
 def _read(path: str) -> str:
     """Read a PEM file. Blocks. Raises InvalidRequestError."""
-    from pathlib import Path
+    from orca.text import read_text_file
 
-    from orca.errors import InvalidRequestError
-
-    try:
-        return Path(path).read_text(encoding="ascii")
-    except (OSError, UnicodeDecodeError) as error:
-        raise InvalidRequestError(f"cannot read {path}: {error}") from error
+    return read_text_file(path)
 
 
 def _show(reply: "CertificatesReply", console: "Console") -> None:

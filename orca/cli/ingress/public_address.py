@@ -129,9 +129,11 @@ async def _zone_request(options: dict[str, Any]) -> "ZoneRequest":
 def _read_secret() -> str:
     from getpass import getpass
 
+    from orca.text import read_standard_input
+
     if sys.stdin.isatty():
         return getpass("API token or secret key (hidden): ").strip()
-    return sys.stdin.buffer.read(4096).decode("utf-8-sig", "replace").strip()
+    return read_standard_input().strip()
 
 
 def _show(reply: "PublicAddressReply", console: "Console") -> None:

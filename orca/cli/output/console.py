@@ -68,12 +68,7 @@ class Console:
         encoded = msgspec.json.encode(value)
         if self.is_terminal and not is_streamed:
             encoded = msgspec.json.format(encoded, indent=2)
-        text = encoded.decode()
-        if not text.isascii() and "utf" not in (getattr(self.out, "encoding", None) or "utf").lower():
-            import json
-
-            text = "".join(one if one.isascii() else json.dumps(one)[1:-1] for one in text)
-        self.out.write(text + "\n")
+        self.out.write(encoded.decode() + "\n")
         if is_streamed:
             self.out.flush()
 

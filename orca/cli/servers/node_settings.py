@@ -7,6 +7,7 @@ from typing import Any, Final
 
 from orca.config import NodeConfig, decode_config
 from orca.errors import InvalidConfigError
+from orca.text import decode_text
 
 Settings = dict[str, Any]
 _HOST_KEYS: Final = ("name", "data_dir", "advertise", "gossip.advertise", "public.addresses", "witness")
@@ -19,7 +20,7 @@ _COMMON_ADDRESSES: Final = ("0.0.0.0", "::", "127.0.0.1", "::1")  # noqa: S104 -
 def parse_settings(content: bytes, filename: str) -> Settings:
     """Return the keys of a valid `cluster.toml`. Raises InvalidConfigError."""
     decode_config(content, filename=filename)
-    return tomllib.loads(content.decode("utf-8-sig"))
+    return tomllib.loads(decode_text(content, filename))
 
 
 def check_shared(settings: Settings, filename: str) -> None:

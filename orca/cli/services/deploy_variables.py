@@ -17,6 +17,7 @@ from orca.model.ids import ProjectName
 from orca.model.secrets import SECRET_BYTES_MAX
 from orca.model.sources.variables import ProjectVariables, VariablesReply
 from orca.model.units import format_bytes
+from orca.specs.env_file import decode_env
 
 _NAMES_SHOWN: Final = 20
 _GIT_TIMEOUT_S: Final = 20.0
@@ -90,6 +91,6 @@ def committed_text(file: Path) -> str | None:
     command = ["git", "-C", str(file.parent), "cat-file", "blob", f"HEAD:./{file.name}"]
     try:
         done = subprocess.run(command, capture_output=True, timeout=_GIT_TIMEOUT_S, check=True)  # noqa: S603
-        return done.stdout.decode("utf-8-sig")
+        return decode_env(done.stdout, str(file))
     except (OSError, ValueError, subprocess.SubprocessError):
         return None

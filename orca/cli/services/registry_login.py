@@ -128,14 +128,11 @@ async def _credentials(registry: str, username: str | None, *, from_stdin: bool)
 def _read_password(from_stdin: bool) -> str:
     from getpass import getpass
 
-    from orca.errors import InvalidRequestError
+    from orca.text import read_standard_input
 
     if sys.stdin.isatty() and not from_stdin:
         return getpass("Password (hidden): ")
-    try:
-        return sys.stdin.buffer.read().decode("utf-8-sig").rstrip("\r\n")
-    except UnicodeDecodeError:
-        raise InvalidRequestError("the password on standard input is not UTF-8") from None
+    return read_standard_input(keeps_line_ends=True).rstrip("\r\n")
 
 
 def _show(reply: "RegistriesReply", console: "Console") -> None:

@@ -1,6 +1,5 @@
 """Read the env file of `orca secrets import`. Blocks; call from a thread."""
 
-import re
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -22,12 +21,6 @@ def read_secrets(path: str) -> tuple[dict[str, bytes], list[str]]:
     interpolator = Interpolator(values, budget, keeps_unset=True)
     try:
         content = read_env_text(Path(path))
-        if hidden := re.search(r"\r[ \t]*(export )?[\w.-]+[ \t]*=", content):
-            line = content.count("\n", 0, hidden.start()) + 1
-            raise InvalidRequestError(
-                f"{path}:{line}: some lines end with a carriage return and others with a line feed",
-                hint="save the file with one kind of line end",
-            )
         for one in assignments(content, budget):
             where = f"{path}:{one.line}: {one.name}"
             if one.written is None:

@@ -10,6 +10,7 @@ from orca.cli.arguments.node_options import parse_node_arguments
 from orca.cli.systemd.systemctl import Systemd
 from orca.cli.systemd.unit_file import parse_unit
 from orca.errors import InvalidRequestError
+from orca.text import decode_text
 
 
 class InstalledUnit(NamedTuple):
@@ -46,7 +47,9 @@ def installed_units(systemd: Systemd, name: str | None = None, data_dir: str | N
 
 def _read(path: Path) -> InstalledUnit | None:
     try:
-        settings = None if path.is_symlink() else parse_unit(path.read_text("utf-8", "replace"))
+        if path.is_symlink():
+            return None
+        settings = parse_unit(decode_text(path.read_bytes(), str(path), is_lenient=True))
         values = settings and parse_node_arguments(settings.arguments)
     except (OSError, click.UsageError):
         return None

@@ -124,7 +124,7 @@ def _quote(word: str) -> str:
 
 def parse_unit(text: str) -> UnitSettings | None:
     """Return the settings in a file from `render_unit`, even after an edit; None for any other file."""
-    lines = [line.strip() for line in text.removeprefix("\ufeff").splitlines()]
+    lines = [line.strip() for line in text.splitlines()]
     if not any(line.startswith(_MARKER) for line in lines):
         return None
     joined = "\n".join(line for line in lines if not line.startswith(("#", ";"))).replace("\\\n", " ")

@@ -6,7 +6,7 @@ from collections.abc import Mapping, MutableMapping
 from typing import cast
 
 from orca.specs.compose.name_value_lists import read_pairs
-from orca.specs.env_file import EnvTextError, evaluate
+from orca.specs.env_file import EnvTextError, decode_env, evaluate
 from orca.specs.error_collector import shown
 from orca.specs.reader_types import Context, note_origins
 from orca.specs.text_decoding import SPEC_BYTES_MAX
@@ -64,20 +64,15 @@ def read_env_file(
     budget = item.findings.budget
     unset: list[tuple[int, str]] = []
     try:
-        text = (content or b"").decode("utf-8-sig")
-        lines = sources.read(key, None if content is None else text, budget, is_raw=is_raw)
+        text = None if content is None else decode_env(content, path)
+        lines = sources.read(key, text, budget, is_raw=is_raw)
         values = evaluate(lines, variables, earlier, budget, unset)
-    except UnicodeDecodeError:
-        item.refuse(f"file {shown(path)} is not valid UTF-8", "UTF-8 text")
-        return {}
     except EnvTextError as problem:
         if budget.exceeded:
             file = posixpath.normpath(posixpath.join(posixpath.dirname(item.findings.file), path))
             raise item.findings.over_budget(problem.line, file) from problem
         item.refuse(f"cannot parse line {problem.line} of {shown(path)}: {problem}", "NAME=value")
         return {}
-    if "\r" in text and "\n" not in text:
-        item.ignore(f"as in Compose, a carriage return does not end a line in {shown(path)}; save it with line feeds")
     for line, name in unset:
         item.ignore(f"variable {shown(name)} on line {line} of {shown(path)} is not set; using an empty string")
     item.spend(characters=sum(len(variables.get(name, "")) for name, value in values.items() if value is None))

@@ -21,7 +21,7 @@ from orca.specs.interpolation import Interpolator
 from orca.specs.parse_tree import Node, as_list, as_table, size_of, text_at
 from orca.specs.reader_types import Context
 from orca.specs.stored_variables import WatchedVariables
-from orca.specs.text_decoding import SPEC_BYTES_MAX, decode_text
+from orca.specs.text_decoding import SPEC_BYTES_MAX, decode_spec
 from orca.specs.typed_cursor import Item, Section
 from orca.specs.yaml_parser import interpolate, parse_documents
 
@@ -89,7 +89,7 @@ class _Assembler:
         if content is not None and len(content) > SPEC_BYTES_MAX:
             item.refuse(f"file {shown(path)} is too large", "at most 1 MiB")
             return None
-        text = None if content is None else decode_text(content, name, findings)
+        text = None if content is None else decode_spec(content, name, findings)
         return None if text is None else parse_documents(text, findings, name)
 
     def _with_includes(self, document: Node, scope: _Scope) -> Node:

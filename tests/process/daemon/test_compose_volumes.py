@@ -321,7 +321,7 @@ def test_mount_options_reach_the_container(project):
 @pytest.mark.long
 def test_accented_text_survives_an_ascii_locale(project):
     project.write(environment={"FILE": "é", "SHELL_": "${WORD}"})
-    ascii_only = {"LC_ALL": "C", "PYTHONUTF8": "0", "PYTHONCOERCECLOCALE": "0", "WORD": "ñ"}
+    ascii_only = {"LC_ALL": "C", "PYTHONIOENCODING": "ascii", "WORD": "ñ"}
     for args in (("plan",), ("plan", "--json"), ("deploy", "--note", "für"), ("history", f"{project.name}/a")):
         command, env = [sys.executable, "-m", "orca", *args], project.node.environ() | ascii_only
         done = subprocess.run(command, cwd=project.directory, env=env, capture_output=True, check=False)

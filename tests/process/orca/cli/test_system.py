@@ -67,7 +67,7 @@ def test_unit_names_secrets_files_and_copies_only_the_nodes_settings(orca, monke
     monkeypatch.setenv("DOCKER_HOST", f"unix:///{ODD}")
     text = printed(orca, "--data-dir", ODD, "--rpc", "7373", "--rpc-key-file", "key")["text"]
     assert "hunter2" not in text
-    for variant in (text, "\ufeff" + text.replace("\n", " \r\n"), text.replace(" --rpc ", " \\\n  --rpc ")):
+    for variant in (text, text.replace("\n", " \r\n"), text.replace(" --rpc ", " \\\n  --rpc ")):
         settings = parse_unit(variant)
         assert settings.arguments == (
             "--data-dir",

@@ -108,12 +108,19 @@ def test_ignore_pattern_with_many_wildcards_does_not_backtrack(pattern: str, pat
 
 @pytest.mark.parametrize(
     ("text", "line"),
-    [("a\n" * 5001, 5001), ("a\n" + "b" * 2**17, 2), ("a\n\n[z-a]", 3), ("a\n!", 2), ("a\\", 1), ("# a\r.env\r", 1)],
-    ids=["count", "size", "range", "empty exception", "backslash", "carriage returns"],
+    [("a\n" * 5001, 5001), ("a\n" + "b" * 2**17, 2), ("a\n\n[z-a]", 3), ("a\n!", 2), ("a\\", 1)],
+    ids=["count", "size", "range", "empty exception", "backslash"],
 )
 def test_unusable_ignore_file_is_rejected_with_its_line(text: str, line: int) -> None:
     with pytest.raises(ValueError, match=f"line {line}:"):
         IgnoreRules(text)
+
+
+@pytest.mark.parametrize("content", [b"\xef\xbb\xbf.env\r\n", b"# a\r.env\r"])
+async def test_ignore_file_may_have_a_byte_order_mark_and_any_line_ends(tmp_path: Path, content: bytes) -> None:
+    write_files(tmp_path, {"Dockerfile": "", ".env": ""})
+    (tmp_path / ".dockerignore").write_bytes(content)
+    assert (await tar_of(tmp_path)).getnames() == [".dockerignore", "Dockerfile"]
 
 
 async def test_ignore_file_in_another_encoding_is_rejected_unless_only_comments_differ(tmp_path: Path) -> None:

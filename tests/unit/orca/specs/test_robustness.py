@@ -148,7 +148,7 @@ def test_invalid_utf_8_is_rejected_with_its_line() -> None:
     for filename in ("a.toml", "a.yaml"):
         with pytest.raises(InvalidSpecError) as caught:
             load_text(b"# fine\n# \xff\n", filename=filename)
-        assert [(found.line, found.message) for found in caught.value.problems] == [(2, "byte 0xff is not valid UTF-8")]
+        assert [(found.line, found.message) for found in caught.value.problems] == [(2, "the text is not valid UTF-8")]
 
 
 def test_thousands_of_problems_are_cut_and_counted() -> None:

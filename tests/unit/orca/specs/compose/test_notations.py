@@ -98,8 +98,3 @@ def test_syntax_error_is_not_hidden_by_errors_in_the_override_file(tmp_path):
     with pytest.raises(InvalidSpecError) as caught:
         load_path(write_files(tmp_path, files))
     assert [(one.file, one.line) for one in caught.value.problems] == [("compose.yaml", 2)]
-
-
-def test_env_file_whose_lines_end_in_carriage_returns_is_reported(tmp_path):
-    write_files(tmp_path, {"shop/a.env": "A=1\rB=2\r"})
-    assert "carriage return" in load(tmp_path, "env_file: a.env")[1]
