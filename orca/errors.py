@@ -11,8 +11,6 @@ from typing import ClassVar, Final
 
 import msgspec
 
-from orca.model.compatibility.fields import Field
-
 UNREADABLE: Final = (msgspec.MsgspecError, UnicodeDecodeError, RecursionError)
 """Everything msgspec raises for undecodable input, including invalid UTF-8 and excessive nesting.
 
@@ -63,8 +61,6 @@ class InvalidRequestError(OrcaError):
     http_status = 400
     exit_code = 2
     is_definite = True
-    unknown_field: Field | None = None
-    """The field of a deploy or plan that the node is too old for. The client sets it; it is never sent."""
 
 
 class InvalidSpecError(InvalidRequestError):

@@ -10,9 +10,9 @@ import msgspec
 from node.api.audit_writer import AuditTrail
 from node.api.authentication import ConnectionAuth, is_for_git
 from node.api.caller import Caller
+from node.api.client_release import check_client_release
 from node.api.error_responses import known_error
 from node.api.meta_endpoints import MetaEndpoints
-from node.api.older_clients import for_client
 from node.api.peer_client import PeerClients
 from node.api.permissions import Permission, authorize, narrowed_caller, subject_of
 from node.api.query_param_types import Consistency, ReadQuery
@@ -95,6 +95,7 @@ class Dispatcher:
         self, entrance: ConnectionAuth, request: Request, fitting: Sequence[_Match], chosen: _Match | None
     ) -> Reply:
         entrance.check(request)
+        check_client_release(request)
         rule = None if chosen is None else chosen[0].permission
         caller = Caller(actor="", origin=str(entrance.peer), role=None)
         if rule is None or rule.role is not None:
@@ -161,7 +162,7 @@ class Dispatcher:
 
         if isinstance(call.query, ReadQuery) and call.query.consistency is Consistency.LINEARIZABLE:
             await self.reader.catch_up()
-        return _as_reply(await route.handler(call), route, call.request)
+        return _as_reply(await route.handler(call), route)
 
     def _audit_rejection(self, rule: Permission | None, caller: Caller, subject: str, error: OrcaError) -> None:
         """Audit a change that was rejected here; the state machine audits those that reach the log.
@@ -191,10 +192,10 @@ def _accepts_method(route: Route, method: str) -> bool:
     return method == route.method or (method == "HEAD" and route.method == "GET" and route.is_buffered)
 
 
-def _as_reply(result: Result, route: Route, request: Request) -> Reply:
+def _as_reply(result: Result, route: Route) -> Reply:
     if isinstance(result, (Response, StreamResponse, Upgrade)):
         return result
-    return json_response(for_client(request, result), route.status)
+    return json_response(result, route.status)
 
 
 async def _read_body(request: Request, route: Route) -> tuple[msgspec.Struct, bytes]:

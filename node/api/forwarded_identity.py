@@ -32,15 +32,12 @@ def encode_identity(caller: Caller, revision: StateRevision) -> bytes:
     """Encode `caller` as a stream subject. It must be authenticated and not already forwarded."""
     assert caller.role is not None, "anonymous requests are not forwarded"
     assert not caller.is_relayed, "a request is forwarded only once"
-    projects = caller.projects
-    if caller.only_project in projects:
-        projects = caller.visible_projects  # older nodes ignore `only_project`, and take the filter from here
     return msgspec.msgpack.encode(
         ForwardedIdentity(
             actor=caller.actor,
             origin=caller.origin,
             role=caller.role,
-            projects=projects,
+            projects=caller.projects,
             only_project=caller.only_project,
             token=caller.token,
             revision=revision,

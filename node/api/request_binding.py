@@ -1,8 +1,4 @@
-"""Bind the `request_id` of a change to its caller and its content; see `consensus.state.request_ids`.
-
-Nodes of earlier releases look for the ID as it was given. While the cluster has one, an ID therefore stays unbound for
-the first caller that uses it, so that a retry works on any node.
-"""
+"""Bind the `request_id` of a change to its caller and its content; see `consensus.state.request_ids`."""
 
 import hashlib
 import os
@@ -13,8 +9,7 @@ from typing import TypeAlias, TypeVar
 import msgspec
 
 from consensus.state.handlers.results_and_validation import NAME_MAX
-from consensus.state.request_ids import REUSED, bound_id, first_actor, is_reused, owner_of, record_digest
-from consensus.state.schema_gates import SchemaGate
+from consensus.state.request_ids import REUSED, bound_id, first_actor, is_reused, owner_of
 from node.core.proposer import RESERVED_PREFIXES
 from node.core.state_freshness import StateReader
 from orca.errors import UNREADABLE, ConflictError
@@ -33,8 +28,6 @@ class RequestBinder:
         self._keys = keys
         self._own_key = os.urandom(32)
         """Stands in while this node has no key of the cluster. Only this node then recognizes a retry."""
-        self._served: dict[str, str] = {}
-        """The digests of this node's requests, while the state cannot store them."""
 
     async def bind(self, actor: str, request: Request, values: S, content: bytes) -> S:
         """Return the query or body `values` with that ID. `content` is the JSON body. Raises ConflictError."""
@@ -42,9 +35,6 @@ class RequestBinder:
         if not given or len(given) > NAME_MAX or given.startswith(RESERVED_PREFIXES):
             return values  # an invalid ID is rejected when it is proposed
 
-        if self._reader.current_state().schema < SchemaGate.BOUND_REQUESTS:
-            # Another caller may just have used the ID on another node.
-            await self._reader.catch_up_if_possible()
         bound = await self._bound_id(actor, given, hashlib.sha256(_canonical(request, content)).digest())
         return msgspec.structs.replace(values, request_id=self._choose(actor, given, bound))
 
@@ -54,26 +44,19 @@ class RequestBinder:
         candidates = [bound_id(actor, given, request, key) for key in (*keys, self._own_key)]
         state = self._reader.current_state()
         applied = [bound for bound in candidates if bound in state.requests]
-        digests = self._served if given in state.requests else state.request_digests
-        fitting = [bound for bound in candidates if not is_reused(digests, bound)]
+        fitting = [bound for bound in candidates if not is_reused(state.request_digests, bound)]
         return (applied or fitting or candidates)[0]
 
     def _choose(self, actor: str, given: RequestId, bound: RequestId) -> RequestId:
         state = self._reader.current_state()
-        is_taken = given in state.requests
-        if is_reused(state.request_digests, bound) or (is_taken and is_reused(self._served, bound)):
+        if is_reused(state.request_digests, bound):
             raise ConflictError(REUSED)
 
-        has_older_nodes = state.schema < SchemaGate.BOUND_REQUESTS
-        if has_older_nodes:
-            record_digest(self._served, bound)
-
-        if bound in state.requests:
-            return bound
-        if is_taken:
+        # Earlier releases stored an ID as it was given. A retry of such a request must not be applied again.
+        if bound not in state.requests and given in state.requests:
             is_own = owner_of(first_actor(state, given) or actor) == owner_of(actor)
             return given if is_own else bound
-        return given if has_older_nodes else bound
+        return bound
 
 
 def _canonical(request: Request, content: bytes) -> bytes:

@@ -1,6 +1,5 @@
 """Deploy and change services. Each change is one Raft command and returns once that is applied."""
 
-import contextlib
 import os
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Sequence
 from contextlib import AbstractAsyncContextManager
@@ -36,8 +35,6 @@ from consensus.state.handlers.deploy_order import order_conflict, subjects_of
 from consensus.state.host_ties import host_tie
 from consensus.state.records import RevisionRecord
 from consensus.state.releases import next_release, restored_revisions
-from consensus.state.schema import explain_failover_lag, schema_of_spec
-from consensus.state.schema_gates import SchemaGate
 from consensus.state.traffic_claims import REMEDIATION_ACTOR, NodeClaims, claim_conflict, limited_projects
 from node.app_data.restores.sources import SourceFinder
 from node.app_data.volumes.api_operations import StorageService
@@ -45,7 +42,6 @@ from node.app_data.volumes.bind_planner import StoragePlan
 from node.app_data.volumes.rename_warnings import rename_warnings
 from node.cluster.replication.blob_replication import BlobReplication
 from node.cluster.replication.blob_sharing import BlobSharing
-from node.cluster.replication.wait_for_schema import wait_for_schema
 from node.cluster.secrets import SecretControl
 from node.cluster.secrets.project_variables import VariableStore
 from node.cluster.secrets.spec_encryption import SpecEncryption
@@ -96,8 +92,6 @@ from orca.errors import (
     ForbiddenError,
     InvalidRequestError,
     NotAvailableError,
-    NotFoundError,
-    UpgradePendingError,
 )
 from orca.model.core_api_view import (
     ChangeReply,
@@ -118,14 +112,6 @@ from orca.model.ids import (
 )
 from orca.model.job_derivation import is_run
 from orca.model.node import ClosedPort, NodeFacts
-from orca.model.options_for_older_nodes import (
-    OWNERS_PENDING,
-    PLATFORM_PENDING,
-    STRICTNESS_PENDING,
-    without_file_owners,
-    without_platform,
-    without_strictness,
-)
 from orca.model.plan_view import FailoverPlan, PlanReply, ServicePlan
 from orca.model.project_view import ActionPlan, ProjectRollbackRequest
 from orca.model.removal import RemovalRequest
@@ -185,9 +171,7 @@ class ServiceOperations:
         self._sources = sources
 
     async def begin_deploy(self) -> int:
-        """Return the ticket of a deploy that starts now, or 0 until every node supports tickets."""
-        if await wait_for_schema(self._replica, BeginDeploy.since):
-            return 0
+        """Return the ticket of a deploy that starts now."""
         return (await self._proposer.commit(BeginDeploy(at_ms=self._proposer.clock.wall()))).ticket
 
     def _check_order(self, request: DeployRequest) -> None:
@@ -200,13 +184,9 @@ class ServiceOperations:
     async def prepare(self, request: DeployRequest) -> PreparedDeploy:
         """Confine the specs to their previews, as `plan` and `deploy` do first. Raises OrcaError."""
         if request.rehearsal is not None:
-            if lag := await wait_for_schema(self._replica, SchemaGate.UPDATES):
-                raise NotAvailableError(f"a deploy can be rehearsed only once every node is upgraded; {lag}")
             await self._reader.catch_up()
             check_rehearsal(self._replica.state, request)
         if request.copy is not None:
-            if lag := await wait_for_schema(self._replica, PutServices.fields_since["copy"]):
-                raise NotAvailableError(f"a project can be copied only once every node is upgraded; {lag}")
             await self._reader.catch_up()
         return prepare_deploy(self._replica.state, request, self._proposer.clock.wall())
 
@@ -250,36 +230,10 @@ class ServiceOperations:
         """Return the request as this cluster can run it, and warnings about that. The result is yet to be validated."""
         check_unmasked(request.specs)
         request = request_to_command.without_pins(request)
-        if request.keep and (lag := await wait_for_schema(self._replica, PutServices.fields_since["keep"])):
-            raise UpgradePendingError(f"`keep` works only once every node is upgraded; {lag}")
         paths = {one.source for binds in request.host_binds.values() for one in binds if not deployer.projects}
         files = await trio.to_thread.run_sync(lambda: set(filter(os.path.isfile, paths))) if paths else ()
         request, warnings = choose_mounts(self._replica.state, request, files, is_confined=bool(deployer.projects))
-        request = self._with_relayed_ports(request, deployer)
-        has_platform = any(spec.placement.architecture for spec in request.specs)
-        if has_platform and await wait_for_schema(self._replica, SchemaGate.ARCHITECTURES):
-            request = msgspec.structs.replace(request, specs=tuple(map(without_platform, request.specs)))
-            warnings = (*warnings, PLATFORM_PENDING)
-        lenient = tuple(map(without_strictness, request.specs))
-        if lenient != request.specs and await wait_for_schema(self._replica, SchemaGate.WITNESSES):
-            request = msgspec.structs.replace(request, specs=lenient)
-            warnings = (*warnings, STRICTNESS_PENDING)
-
-        needed = max(map(schema_of_spec, request.specs), default=1)
-        if needed < SchemaGate.FILE_OWNERS or not (lag := await wait_for_schema(self._replica, needed)):
-            return request, warnings
-        if any(spec.updates for spec in request.specs):
-            raise NotAvailableError(f"`updates` works only once every node is upgraded; {lag}")
-        if any(spec.failover for spec in request.specs):
-            raise NotAvailableError(explain_failover_lag(self._replica.state, request.specs))
-        if any(spec.schedule and spec.schedule.timeout_s is not None for spec in request.specs):
-            raise NotAvailableError(f"schedule.timeout works only once every node is upgraded; {lag}")
-        if any(spec.postgres for spec in request.specs):
-            raise NotAvailableError(f"`postgres` works only once every node is upgraded; {lag}")
-        if any(spec.standby for spec in request.specs):
-            raise NotAvailableError(f"`standby` works only once every node is upgraded; {lag}")
-        plain = msgspec.structs.replace(request, specs=tuple(map(without_file_owners, request.specs)))
-        return plain, warnings if plain == request else (*warnings, OWNERS_PENDING)
+        return self._with_relayed_ports(request, deployer), warnings
 
     def _with_relayed_ports(self, request: DeployRequest, deployer: Deployer) -> DeployRequest:
         state = self._replica.state
@@ -354,11 +308,8 @@ class ServiceOperations:
     ) -> PutServices:
         state = self._replica.state
         command = request_to_command.put_command(request, request_id, by, self._proposer.clock.wall(), state)
-        if state.schema >= SchemaGate.RELEASES:
-            command = msgspec.structs.replace(command, build_contexts=self._images.build_contexts(request))
-        return msgspec.structs.replace(
-            command, copy=preview, node=self._replica.raft.node if state.schema >= SchemaGate.HOST_HOMES else None
-        )
+        contexts = self._images.build_contexts(request)
+        return msgspec.structs.replace(command, build_contexts=contexts, copy=preview, node=self._replica.raft.node)
 
     def _compare_secrets(
         self, request: DeployRequest, *, is_allowed: bool
@@ -384,7 +335,7 @@ class ServiceOperations:
     ) -> ChangeReply:
         """Deploy all specs or none. Raises InvalidSpecError, ConflictError or NotAvailableError.
 
-        Its secrets are part of the same command. Until every node supports that, they are set first.
+        Its secrets are part of the same command.
         """
         began_at, prepared = trio.current_time(), await self.prepare(request)
         request, adapted = await self._adapt(prepared.request, deployer)
@@ -399,7 +350,6 @@ class ServiceOperations:
         check_cluster_addresses(self._replica.state, request.specs, self._observed.nodes.values())
         request_to_command.check_locks(self._replica.state, request, self._proposer.clock.wall())
         unsecured = await self._blob_replication.secure(request.specs)
-        schema = self._replica.state.schema
         request = await self._encrypted(request)
         request, warnings = await self._images.resolve(request, deployer, is_plan=False)
         request = self._with_write_protection(request)
@@ -416,17 +366,12 @@ class ServiceOperations:
         await self._storage.reserve(storage)
         await trio.lowlevel.checkpoint()  # for a large deploy, the steps before and after this are long
         notes += await self._host_warnings(request)
-        is_atomic = bool(request.secrets) and not await wait_for_schema(self._replica, SchemaGate.SECRET_PINS)
-        if request.secrets and not is_atomic:
-            await self._secrets.set(request.secrets, request_id=RequestId(f"{request_id}/secrets"), by=by)
-        if self._replica.state.schema != schema:  # the stored revisions may have been encrypted meanwhile
-            request = await self._encrypted(request)
-        self._check_reach(request.specs, deployer.projects)  # again: before schema 3, the log does not check
+        self._check_reach(request.specs, deployer.projects)  # again, because the steps above can take minutes
         if request.rehearsal is None:  # an update takes its snapshot once the writers have stopped
             projects = {spec.project for spec in request.specs if not is_run(spec)}
             notes += await self._sources.snapshot_before_release(projects)
         command = self._put_command(request, request_id, by, preview)
-        if is_atomic:
+        if request.secrets:
             command = self._secrets.attach(command, request.secrets)
         reply = await self._commit_deploy(self._variables.attach(command, request.variables), request.rehearsal)
         # A new preview may have its data before the images have spread, and the client would not see that it is new.
@@ -469,8 +414,6 @@ class ServiceOperations:
             await trio.to_thread.run_sync(check, self._replica.state.freeze())
 
     async def _encrypted(self, request: DeployRequest) -> DeployRequest:
-        if self._replica.leader is not None:  # without one, the deploy must fail at once
-            await wait_for_schema(self._replica, SchemaGate.SPEC_CREDENTIALS)
         specs = await self._encryption.for_deploy(request.specs, frozenset(request.credentials))
         return msgspec.structs.replace(request, specs=specs)
 
@@ -601,14 +544,14 @@ class ServiceOperations:
 
     async def plan_project_rollback(self, project: ProjectName, *, by: Author) -> ActionPlan:
         """Return what `rollback_project` would do."""
-        await self._prepare_project_rollback()
+        await self._reader.catch_up()  # then this node knows every earlier deploy
         return self._checked_rollback_plan(self._rollback_command(project, by), by)
 
     async def rollback_project(
         self, project: ProjectName, request: ProjectRollbackRequest, *, by: Author
     ) -> ChangeReply:
         """Undo the last deploy of a project, for all of its services or none."""
-        await self._prepare_project_rollback()
+        await self._reader.catch_up()  # then this node knows every earlier deploy
         # A repeated request would otherwise be compared with the plan that undoes its own rollback.
         if earlier := self.earlier_reply(request.request_id, project):
             return earlier
@@ -624,14 +567,6 @@ class ServiceOperations:
         plan = self._checked_rollback_plan(command, by)
         check_plan("rollback", request.plan, plan.digest)
         return _with_warnings(await self._change(command), (*plan.text.warnings, *snapshot_warnings))
-
-    async def _prepare_project_rollback(self) -> None:
-        if lag := await wait_for_schema(self._replica, RollbackProject.since):
-            raise UpgradePendingError(
-                f"a whole project can be rolled back when every node is upgraded; {lag}",
-                hint="roll back its services with `orca rollback SERVICE`",
-            )
-        await self._reader.catch_up()  # then this node knows every earlier deploy
 
     def _rollback_command(
         self, project: ProjectName, by: Author, request_id: RequestId | None = None
@@ -668,35 +603,18 @@ class ServiceOperations:
         """Remove several services or a project atomically. Warnings name only `visible` projects, if any are given."""
         if bool(request.services) == (request.project is not None):
             raise InvalidRequestError("name either services or a project to remove")
-        if request.plain_volumes:
-            if request.project is None:
-                raise InvalidRequestError("plain_volumes needs a project")
-            if lag := await wait_for_schema(self._replica, RemoveServices.fields_since["plain_volumes"]):
-                raise UpgradePendingError(f"--plain-volumes works once every node is upgraded; {lag}")
-        lag = await wait_for_schema(self._replica, RemoveServices.since)
+        if request.plain_volumes and request.project is None:
+            raise InvalidRequestError("plain_volumes needs a project")
+
         warnings = tuple(removal_warnings(self._replica.state, request, visible))
-        stamp = self._proposer.stamp(by, request.request_id)
-        if not lag:
-            command = RemoveServices(
-                **stamp,
-                services=request.services,
-                project=request.project,
-                lock=request.lock,
-                plain_volumes=request.plain_volumes,
-            )
-            return _with_warnings(await self._change(command), warnings)
-        if request.project is None:
-            raise UpgradePendingError(f"several services can be removed at once when every node is upgraded; {lag}")
-        # Every schema can prune a project atomically. That leaves only its runs.
-        reply = await self._change(
-            PutServices(**stamp, entries=(), prune_projects=(request.project,), lock=request.lock)
+        command = RemoveServices(
+            **self._proposer.stamp(by, request.request_id),
+            services=request.services,
+            project=request.project,
+            lock=request.lock,
+            plain_volumes=request.plain_volumes,
         )
-        changes = reply.changes
-        for record in list(self._replica.state.services.values()):
-            if record.spec.project == request.project and is_run(record.spec):
-                with contextlib.suppress(NotFoundError):
-                    changes += (await self.remove(record.id, ChangeRequest(), by=by)).changes
-        return msgspec.structs.replace(reply, changes=changes, warnings=warnings)
+        return _with_warnings(await self._change(command), warnings)
 
     async def put_blob(self, digest: BlobDigest, chunks: AsyncIterator[bytes]) -> bool:
         """Store a blob under its digest; return whether it is new on this node."""

@@ -22,8 +22,6 @@ from consensus.state.handlers.services import has_same_secrets, pruned_by, quota
 from consensus.state.own_secrets import is_own_name, own_names_in, own_secret_message, withheld
 from consensus.state.postgres_deploy_checks import deploy_conflict
 from consensus.state.records import RevisionRecord
-from consensus.state.schema import explain_failover_lag
-from consensus.state.schema_gates import SchemaGate
 from consensus.state.secret_pins import Carried, Pins, changed_pins, deploy_pins, pins_of
 from consensus.state.service_table import has_host_ports, route_claims
 from consensus.state.volume_writers import added_writers, writer_conflict
@@ -194,7 +192,7 @@ def put_command(
         note=request.note,
         lock=request.lock,
         ticket=request.ticket,
-        is_edit=request.keep_images and state is not None and state.schema >= SchemaGate.APPROVALS,
+        is_edit=request.keep_images,
     )
 
 
@@ -382,7 +380,7 @@ def review_writers(state: ClusterState, planned: ClusterState, request: DeployRe
     added = list(added_writers(state, request.specs, leaving, planned))
     warnings = dict.fromkeys(one.describe() for one in added if not one.is_forbidden)
     conflict = writer_conflict(added, {spec.id for spec in request.specs})
-    conflict = conflict or explain_failover_lag(state, request.specs) or deploy_conflict(state, request.specs, leaving)
+    conflict = conflict or deploy_conflict(state, request.specs, leaving)
     return conflict or failover_conflict(state, request.specs, leaving), tuple(warnings)
 
 

@@ -36,7 +36,6 @@ from node.services.git.push_receiver import PushReceiver, ServeAs
 from node.services.git.webhook_deployer import WebhookDeployer
 from node.services.git.webhook_listener import WebhookListener
 from node.services.git.webhook_management import WebhookService
-from node.services.hidden_settings import HiddenSettings
 from node.services.node_claims import claims_of
 from node.services.node_loss.driver import LossPredictor
 from node.services.operations import CheckPorts, ServiceOperations
@@ -187,8 +186,7 @@ class Services:
         proposer, reader, membership = cluster.proposer, cluster.reader, cluster.membership
         webhooks, repository_reader = WebhookService(proposer, reader), self._restores.sources.repository.reader
         services = ServiceEndpoints(self.queries, self.operations, membership, self._context.alerts)
-        hidden = HiddenSettings(self.queries, reader)
-        deploys = DeployEndpoints(self.operations, self._registries, hidden, repository_reader, cluster.secrets.control)
+        deploys = DeployEndpoints(self.operations, self._registries, repository_reader, cluster.secrets.control)
         cloner = ProjectCloner(proposer, cluster.secrets.credentials, cluster.secrets.control.value)
         checker = TagChecker(proposer, self._images, lambda: observed.nodes)
         operations, situation = self.operations, cluster.replica.situation

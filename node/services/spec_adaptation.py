@@ -9,7 +9,6 @@ from collections.abc import Collection, Iterator, Sequence
 from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
-from consensus.state.schema_gates import SchemaGate
 from consensus.state.service_table import asks_for_failover
 from orca.model.held_calls import acts_as_tunnel, network_members, open_networks, wants_held_calls
 from orca.model.ids import ProjectName, ServiceId, display_name, service_id
@@ -32,8 +31,6 @@ def with_relayed_ports(
     state: ClusterState, nodes: Collection[NodeFacts], spec: ServiceSpec, *, is_confined: bool
 ) -> ServiceSpec:
     """Choose the published ports that the ingress serves instead of Docker. `nodes` are the live ones."""
-    if state.schema < SchemaGate.HELD_OUTPUT:
-        return spec
     record = state.services.get(spec.id)
     relayed_before = () if record is None else [relay.listen for relay in public_relays_of(record.spec)]
     can_keep_addresses = spec.runtime is RuntimeKind.WASM or not any(node.owner_uid for node in nodes)
@@ -62,7 +59,7 @@ def with_relayed_ports(
 
 def _relays_on_loopback(state: ClusterState, spec: ServiceSpec, number: int, *, is_possible: bool) -> bool:
     """Return whether the ingress serves a port on loopback. It takes a new one only if that `is_possible`."""
-    if state.schema < SchemaGate.LOOPBACK_RELAYS or not wants_relay(spec, number):
+    if not wants_relay(spec, number):
         return False
     record = state.services.get(spec.id)
     if record is None:
@@ -82,7 +79,7 @@ def with_append_only_setting(state: ClusterState, spec: ServiceSpec, source: Pro
 
     The server keeps the file without failover, after `orca down` and in a preview. Its dump may lack the latest writes.
     """
-    if state.schema < SchemaGate.HELD_OUTPUT or not official_program(spec):
+    if not official_program(spec):
         return spec
     projects = (spec.project,) if source is None else (spec.project, source)
     has_file = any(_has_append_only_file(state, service_id(project, spec.name)) for project in projects)
@@ -109,8 +106,6 @@ def with_held_calls(state: ClusterState, specs: tuple[ServiceSpec, ...]) -> tupl
 
     A service is marked even if no client is on its networks yet, because another project can join those at any time.
     """
-    if state.schema < SchemaGate.HELD_CALLS:
-        return specs
     after = {record.id: record.spec for record in state.service_table.where(asks_for_failover)}
     after.update((spec.id, spec) for spec in specs)
     projects = {spec.project for spec in after.values() if spec.fails_over}

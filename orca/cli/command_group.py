@@ -2,8 +2,7 @@
 
 A group has no options of its own. It moves the subcommand's name to the front and passes everything else on, so an
 option may stand anywhere on the line. Every subcommand also recognizes the options of its siblings, to say where they
-belong. Mistakes in the subcommand, its arguments or a sibling's option have the error code `invalid_request`,
-except in groups that were released with `usage`.
+belong. Mistakes in the subcommand, its arguments or a sibling's option have the error code `invalid_request`.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -68,9 +67,7 @@ def _options(command: click.Command) -> Iterator[tuple[str, click.Option]]:
 class CommandGroup(click.Group):
     """A command with subcommands. `path` is its name with that of its own group, if any, such as `alerts rules`.
 
-    `default` runs if no subcommand is named. `fallback` receives a first argument that is not a subcommand. Every
-    subcommand accepts the flags in `ignored`, even if it has no use for them. With `has_usage_errors`, a wrong
-    subcommand or number of arguments has the error code `usage`.
+    `default` runs if no subcommand is named. `fallback` receives a first argument that is not a subcommand.
     """
 
     def __init__(
@@ -80,8 +77,6 @@ class CommandGroup(click.Group):
         more: str = "",
         default: str = "",
         fallback: str = "",
-        ignored: Sequence[str] = (),
-        has_usage_errors: bool = False,
     ) -> None:
         text = more if " " in path else table_help(path, more)
         epilog = f"Run `orca {path} COMMAND --help` for more."
@@ -99,8 +94,6 @@ class CommandGroup(click.Group):
         self.path = path
         self.default = default
         self.fallback = fallback
-        self.ignored = ignored
-        self.has_usage_errors = has_usage_errors
 
     def subcommand(self, name: str, *params: click.Parameter, **settings: Any) -> Callable[[_Function], _Function]:
         """Register a function as a subcommand. Its docstring is the help. See `Command` for the settings."""
@@ -158,9 +151,9 @@ class CommandGroup(click.Group):
         ]
 
     def _check(self, ctx: click.Context, param: click.Parameter, value: Any) -> None:
-        """Reject a sibling's option, unless its value is empty or the group ignores it."""
+        """Reject a sibling's option, unless its value is empty."""
         flag = param.opts[0]
-        if value and flag not in self.ignored and not ctx.resilient_parsing:
+        if value and not ctx.resilient_parsing:
             owners = [f"`orca {leaf.path}`" for leaf in self.leaves() if flag in dict(_options(leaf))]
             _reject(ctx, f"{flag} applies only to {' and '.join(owners)}")
 
@@ -199,13 +192,7 @@ class CommandGroup(click.Group):
         word = arguments[0][:64]
         if close := difflib.get_close_matches(word.lower(), self.commands, n=1, cutoff=0.7):
             expected = f"did you mean `orca {self.path} {close[0]}`?"
-        _outermost_group(ctx).reject_arguments(ctx, f"`orca {self.path}` has no command {word!r}; {expected}")
-
-    def reject_arguments(self, ctx: click.Context, message: str, cause: Exception | None = None) -> NoReturn:
-        """Raise the error for a wrong subcommand or number of arguments."""
-        if self.has_usage_errors:
-            raise click.UsageError(message, ctx) from cause
-        _reject(ctx, message, cause)
+        _reject(ctx, f"`orca {self.path}` has no command {word!r}; {expected}")
 
 
 class _Subcommand(Command):
@@ -221,10 +208,10 @@ class _Subcommand(Command):
         try:
             extra = await super().parse_args(ctx, args)
         except click.MissingParameter as error:
-            _outermost_group(ctx).reject_arguments(ctx, f"{error.format_message()} {self._usage(ctx)}", error)
+            _reject(ctx, f"{error.format_message()} {self._usage(ctx)}", error)
         if extra and not ctx.resilient_parsing:
             # The argument is not quoted, because it may be a secret's value.
-            _outermost_group(ctx).reject_arguments(ctx, f"Too many arguments. {self._usage(ctx)}")
+            _reject(ctx, f"Too many arguments. {self._usage(ctx)}")
         return extra
 
     def _usage(self, ctx: click.Context) -> str:

@@ -3,7 +3,7 @@
 from typing import Final
 from urllib.parse import quote
 
-from orca.client.call_group import CallGroup, R, T  # noqa: F401 - released names
+from orca.client.call_group import CallGroup
 from orca.model.alert import AcknowledgeRequest, AlertsReply, ResolveRequest, SilenceRequest, SilencesReply
 from orca.model.custom_alert_rule import OwnRule, OwnRulesReply, OwnRulesRequest
 from orca.model.ids import ChannelName, SilenceId

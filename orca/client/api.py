@@ -13,7 +13,6 @@ import msgspec
 from orca.client.alerts import AlertCalls
 from orca.client.backups import BackupCalls
 from orca.client.call_group import (
-    ERROR_BYTES_MAX,  # noqa: F401 - a released name
     JSON_HEADERS,
     CallGroup,
     open_stream,
@@ -32,10 +31,8 @@ from orca.client.shared_domains import DomainCalls
 from orca.client.sources import SourceCalls
 from orca.client.sso import SsoCalls
 from orca.client.typed_streams import Guarded, build_lines, events, line_items, log_records, sse_items
-from orca.client.unknown_fields import ApiDocument
 from orca.client.volumes import VolumeCalls
 from orca.client.webhooks import WebhookCalls
-from orca.errors import InvalidRequestError, NotFoundError, OrcaError, UpgradePendingError
 from orca.http import Connect, Headers, HttpStream
 from orca.model.build import BUILD_MEDIA, BUILD_PROJECT_HEADER
 from orca.model.certificate_view import CertificatesReply, UseIssuerRequest
@@ -156,11 +153,8 @@ class NodeClient(NodeReads, CallGroup):
     # Changes
 
     async def begin_deploy(self) -> int:
-        """Return the ticket of a deploy that starts now, or 0 if the cluster has nodes that predate tickets."""
-        try:
-            reply = await self._call("POST", "/v1/deploy-tickets", TicketReply)
-        except NotFoundError:
-            return 0
+        """Return the ticket of a deploy that starts now."""
+        reply = await self._call("POST", "/v1/deploy-tickets", TicketReply)
         return reply.ticket
 
     async def deploy(self, request: DeployRequest) -> ChangeReply:
@@ -245,13 +239,7 @@ class NodeClient(NodeReads, CallGroup):
         return await self._action_plan(project, f"switchover/plan?accept_loss={request.accept_loss:d}{target}")
 
     async def _action_plan(self, project: ProjectName, suffix: str) -> ActionPlan:
-        try:
-            return await self._call("GET", f"/v1/projects/{quote(project, safe='')}/{suffix}", ActionPlan)
-        except NotFoundError as error:
-            if "/v1/projects/" not in error.message:
-                raise
-            message = f"{self.address} runs an older version of Orca, which cannot show this plan"
-            raise UpgradePendingError(message, hint="upgrade it; nothing was changed") from error
+        return await self._call("GET", f"/v1/projects/{quote(project, safe='')}/{suffix}", ActionPlan)
 
     async def remove(self, service: ServiceId) -> ChangeReply:
         """Remove the service and its replicas."""
@@ -565,32 +553,9 @@ class NodeClient(NodeReads, CallGroup):
         return open_exec(self.address, target, connect=self._connect, headers=self._headers)
 
     async def _post_specs(self, target: str, request: DeployRequest, reply: type[R], *, is_write: bool) -> R:
-        """Post a deploy or plan. A node that predates image pinning gets it again without the fields for that."""
-        try:
-            return await self._post_once(target, request, reply, is_write=is_write)
-        except InvalidRequestError as error:
-            plain = msgspec.structs.replace(request, logins={}, builds={}, keep_images=False)
-            if plain == request or error.unknown_field is None:
-                raise
-        warning = (
-            "this node runs an older release, which ignores a changed image under the same name and this host's "
-            "docker login; upgrade it, or deploy through an upgraded node"
-        )
-        response = await self._post_once(target, plain, reply, is_write=is_write)
-        return msgspec.structs.replace(response, warnings=(warning,))
-
-    async def _post_once(self, target: str, request: DeployRequest, reply: type[R], *, is_write: bool) -> R:
-        """Post a deploy or plan. If the node is too old for it, the error has an `unknown_field`."""
         # For a preview, the node may have to search the backup repository. Seeds may have to go to another node.
         timeout_s = None if request.copy is None and not request.seeds else BLOB_TIMEOUT_S
-        try:
-            return await self._call("POST", target, reply, request, is_write=is_write, timeout_s=timeout_s)
-        except InvalidRequestError as error:
-            if error.code == InvalidRequestError.code:  # a more specific error is not from the decoder
-                with contextlib.suppress(OrcaError):  # the rejection says more than a failure to explain it
-                    document = await self._call("GET", "/v1/openapi.json", ApiDocument)
-                    error.unknown_field = document.first_unknown_field(request)
-            raise
+        return await self._call("POST", target, reply, request, is_write=is_write, timeout_s=timeout_s)
 
     async def _change(self, service: ServiceId, verb: str) -> ChangeReply:
         return await self._write("POST", service_path(service, verb), ChangeReply, ChangeRequest())

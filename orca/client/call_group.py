@@ -6,6 +6,7 @@ from typing import Final, TypeVar
 
 import msgspec
 
+from orca.client.node_release import rejecting_old_node
 from orca.client.reads import target_of
 from orca.client.responses import decode_error, decoded
 from orca.client.retrying_caller import Caller
@@ -39,10 +40,11 @@ class CallGroup:
         """Send `request` as JSON and decode the response. If `is_write`, a lost response is a `ProposalLostError`."""
         headers = () if request is None else JSON_HEADERS
         body = b"" if request is None else msgspec.json.encode(request)
-        response = await self._caller.call(
-            method, target, headers=headers, body=body, is_write=is_write, timeout_s=timeout_s
-        )
-        return decoded(response.body, reply, f"{method} {target}")
+        async with rejecting_old_node(self._caller):
+            response = await self._caller.call(
+                method, target, headers=headers, body=body, is_write=is_write, timeout_s=timeout_s
+            )
+            return decoded(response.body, reply, f"{method} {target}")
 
     async def _write(
         self,
@@ -76,5 +78,6 @@ async def open_stream(
     """Stream a response. Raises the node's error for a status of 400 or more. Not retried."""
     async with caller.open(method, target, headers=headers, body=body) as stream:
         if stream.status >= 400:
-            raise decode_error(stream.status, await stream.read(ERROR_BYTES_MAX), f"{method} {target}")
+            async with rejecting_old_node(caller):
+                raise decode_error(stream.status, await stream.read(ERROR_BYTES_MAX), f"{method} {target}")
         yield stream

@@ -1,13 +1,13 @@
 """Read-only API calls, independent of the transport."""
 
-import contextlib
 from collections.abc import Sequence
-from typing import Protocol, TypeVar
+from typing import TypeVar
 from urllib.parse import quote, urlencode
 
 from orca.client.node_discovery import NodeAddress
-from orca.client.responses import RawResponse, decoded
-from orca.errors import InvalidRequestError, NotFoundError
+from orca.client.node_release import rejecting_old_node
+from orca.client.responses import Reader, decoded
+from orca.errors import NotFoundError
 from orca.model.alert import AlertCausesReply, AlertsReply, DiagnosisReply, RulesReply, SilencesReply
 from orca.model.ask_view import AlertDigest, AnswerReply
 from orca.model.certificate_view import CertificatesReply
@@ -38,17 +38,10 @@ from orca.model.timeseries import SeriesReply
 from orca.model.token_and_ca_view import AuthoritiesReply, TokensReply
 from orca.model.token_audit_view import ApiTokensReply, AuditReply
 from orca.model.units import WallMs
+from orca.release import check_node_release
 
 T = TypeVar("T")
 Query = tuple[tuple[str, str | int | bool | None], ...]
-
-
-class Reader(Protocol):
-    """Transport for read-only calls."""
-
-    async def call(self, method: str, target: str) -> RawResponse:
-        """Return the response. Raises the node's error for a status of 400 or more."""
-        ...
 
 
 class NodeReads:
@@ -76,8 +69,12 @@ class NodeReads:
         return await self._get(f"/v1/nodes/{quote(node, safe='')}", NodeCareReply)
 
     async def status(self) -> StatusReply:
-        """Return the cluster overview."""
-        return await self._get("/v1/status", StatusReply)
+        """Return the cluster overview. Raises ConflictError if the node is too old for this client."""
+        status = await self._get("/v1/status", StatusReply)
+        for node in status.nodes:
+            if node.facts.id == status.observation.observer:
+                check_node_release(node.facts.name, node.facts.version)
+        return status
 
     async def node(self) -> NodeView:
         """Return the connected node."""
@@ -201,10 +198,7 @@ class NodeReads:
 
     async def service(self, service: ServiceId, *, is_masked: bool = False) -> ServiceReply:
         """Return one service with its spec. Its credentials are masked for a viewer, and if it `is_masked`."""
-        if is_masked:
-            with contextlib.suppress(InvalidRequestError):  # a node of an earlier release cannot mask
-                return await self._get(service_path(service, "?masked=true"), ServiceReply)
-        return await self._get(service_path(service), ServiceReply)
+        return await self._get(service_path(service, "?masked=true" if is_masked else ""), ServiceReply)
 
     async def history(self, service: ServiceId) -> HistoryReply:
         """List a service's revisions, newest first."""
@@ -304,8 +298,9 @@ class NodeReads:
         return True
 
     async def _get(self, target: str, reply: type[T]) -> T:
-        got = await self._reader.call("GET", target)
-        return decoded(got.body, reply, f"GET {target}")
+        async with rejecting_old_node(self._reader):
+            got = await self._reader.call("GET", target)
+            return decoded(got.body, reply, f"GET {target}")
 
 
 def target_of(path: str, query: Query) -> str:

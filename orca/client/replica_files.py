@@ -1,17 +1,16 @@
 """API calls that copy files to and from a replica."""
 
 from collections.abc import AsyncGenerator, AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from urllib.parse import quote
 
-from orca.client.call_group import ERROR_BYTES_MAX
+from orca.client.call_group import ERROR_BYTES_MAX, open_stream
 from orca.client.node_discovery import NodeAddress
 from orca.client.reads import target_of
-from orca.client.responses import decode_error, decoded
+from orca.client.responses import decoded
 from orca.client.retrying_caller import Caller
 from orca.client.typed_streams import Guarded
 from orca.client.volumes import TRANSFER_TIMEOUT_S
-from orca.errors import NotAvailableError, NotFoundError
 from orca.http import HttpStream
 from orca.model.ids import AllocationId
 from orca.model.replica_path import TAR, UNCONFIRMED_HEADER, ReplicaPath
@@ -41,20 +40,12 @@ class ReplicaFileCalls:
             await stream.read(ERROR_BYTES_MAX)
             return stream.header(UNCONFIRMED_HEADER) or ""
 
-    @asynccontextmanager
-    async def _open(
+    def _open(
         self, method: str, target: str, tar: AsyncIterator[bytes] | None = None
-    ) -> AsyncGenerator[HttpStream, None]:
-        headers = () if tar is None else (("content-type", TAR),)
-        async with self._caller.open(method, target, headers=headers, body=b"" if tar is None else tar) as stream:
-            if stream.status >= 400:
-                error = decode_error(stream.status, await stream.read(ERROR_BYTES_MAX), f"{method} {target}")
-                if isinstance(error, NotFoundError) and "/v1/allocations/" in error.message:
-                    raise NotAvailableError(
-                        f"{self._address} runs an older version of Orca, which cannot copy files", hint="upgrade it"
-                    ) from error
-                raise error
-            yield stream
+    ) -> AbstractAsyncContextManager[HttpStream]:
+        if tar is None:
+            return open_stream(self._caller, method, target)
+        return open_stream(self._caller, method, target, (("content-type", TAR),), tar)
 
 
 def _target(allocation: AllocationId, path: str, rest: str = "") -> str:

@@ -34,6 +34,14 @@ class RawResponse(Protocol):
         ...
 
 
+class Reader(Protocol):
+    """Transport for read-only calls."""
+
+    async def call(self, method: str, target: str) -> RawResponse:
+        """Return the response. Raises the node's error for a status of 400 or more."""
+        ...
+
+
 class LogLine(msgspec.Struct, frozen=True, kw_only=True):
     """The last line of a failed log stream."""
 

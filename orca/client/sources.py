@@ -9,7 +9,7 @@ from orca.model.sources.variables import SetVariablesRequest, VariablesReply
 
 
 class SourceCalls(CallGroup):
-    """Methods raise OrcaError; a node of an earlier release responds with NotFoundError."""
+    """Methods raise OrcaError."""
 
     async def variables(self, project: ProjectName) -> VariablesReply:
         """Return the stored variables of `project`."""

@@ -21,19 +21,11 @@ from orca.model.attached_run import as_attached
 from orca.model.core_api_view import AllocationView
 from orca.model.ids import AllocationId, ServiceId
 from orca.model.spec import ServiceSpec
-from orca.release import release_of
 
-_SINCE: Final = (0, 3)
 _REPORT_S: Final = 5.0
 """The time by which a run's stream and its status, which travel separately, may be apart."""
 _REMOVAL_S: Final = 10.0
 _RETRY_S: Final = 0.5
-
-
-async def nodes_without_attach(client: NodeClient) -> list[str]:
-    """Return the names of the live nodes whose release cannot attach to a run."""
-    nodes = (await client.status()).nodes
-    return [node.facts.name for node in nodes if (release_of(node.facts.version) or _SINCE) < _SINCE]
 
 
 async def run_attached(

@@ -67,7 +67,6 @@ def ship_config(given: DeployInput, binds: Sequence[RelativeBind], *, checkout: 
     )
     packed = [bind for bind in configs if (bind.service, bind.mount.target) in shipped]
     if checkout is None:
-        given = replace(given, unshipped_specs=given.specs)
         warnings += _snapshot_warnings(packed)
     return replace(given, specs=specs, blobs=blobs, host_binds=_host_binds(packed), warnings=tuple(warnings))
 

@@ -12,7 +12,7 @@ from orca.client import Credentials, NodeClient
 from orca.client.node_discovery import NodeAddress, parse_address
 from orca.client.responses import reason_of, unreachable
 from orca.client.tls import HANDSHAKE_S, tls_connector
-from orca.errors import AddressInUseError, NotAvailableError, NotFoundError
+from orca.errors import AddressInUseError, NotAvailableError
 from orca.http import Connect
 from orca.model.session_view import RELAY_ALPN, RELAY_HEADER
 
@@ -34,7 +34,7 @@ async def find_dashboard(client: NodeClient, address: NodeAddress, credentials: 
         return Dashboard(str(address), partial(_connect_without_rights, address))
     if not address.socket_path:
         has_cluster_certificate = address.is_tls and bool(credentials.ca_file)
-        if has_cluster_certificate and await _is_cluster_domain(client, address.host):
+        if has_cluster_certificate and (await client.about_domains.dashboard()).domain == address.host:
             return Dashboard(str(address))  # the ingress routes by name, so a local port would not reach it
         return Dashboard(
             str(address), _relay_connector(address, credentials.tls()) if has_cluster_certificate else None
@@ -47,16 +47,8 @@ async def find_dashboard(client: NodeClient, address: NodeAddress, credentials: 
         return Dashboard(url)
     authorities = (await client.authorities()).authorities
     context = ssl.create_default_context(cadata="\n".join(one.certificate for one in authorities))
-    context.check_hostname = False  # nodes of older releases have no names in their certificate
+    context.check_hostname = False  # only nodes have certificates from this CA
     return Dashboard(url, _relay_connector(tcp, context))
-
-
-async def _is_cluster_domain(client: NodeClient, host: str) -> bool:
-    try:
-        reply = await client.about_domains.dashboard()
-    except NotFoundError:  # an earlier release
-        return False
-    return reply.domain == host
 
 
 async def _check_relay_support(address: NodeAddress) -> None:
@@ -76,7 +68,7 @@ async def _connect_without_rights(address: NodeAddress) -> trio.abc.Stream:
             while not head.endswith(b"\r\n\r\n") and (chunk := await stream.receive_some()):
                 head += chunk
         if not head.startswith(b"HTTP/1.1 401 "):
-            raise ConnectionError("its release cannot serve the dashboard over SSH" if head else "no response")
+            raise ConnectionError("it does not require credentials on a relayed connection" if head else "no response")
     except BaseException:
         await trio.aclose_forcefully(stream)
         raise

@@ -12,7 +12,6 @@ from orca.client import NodeClient
 from orca.commands.build_context import build_chunks
 from orca.commands.build_requests import in_build_order, request_of
 from orca.commands.change_outcome import ChangeOutcome, finish
-from orca.commands.mixed_version_deploy import send_specs
 from orca.commands.preview_waiter import wait_for_previews
 from orca.commands.progress import BlobUploaded, BuildLine, BuildStarted, Report, SpecWarning
 from orca.commands.protection_waiter import wait_for_protection
@@ -20,9 +19,9 @@ from orca.commands.rollout_tracker import goals_of
 from orca.commands.rollout_waiter import WaitOutcome
 from orca.commands.undone_release import Confirm, deploy_risks
 from orca.commands.update_waiter import wait_for_update
-from orca.errors import InvalidRequestError, InvalidSpecError, OrcaError, Problem, UnsupportedMediaTypeError
-from orca.model.build import BuildOptions, BuildSpec
-from orca.model.core_api_view import ChangeReply, DeployRequest, ImageBuild
+from orca.errors import InvalidRequestError, InvalidSpecError, OrcaError, Problem
+from orca.model.build import BuildSpec
+from orca.model.core_api_view import ChangeReply, DeployRequest
 from orca.model.ids import BlobDigest, ProjectName, SecretId, ServiceId
 from orca.model.image_reference import parse_reference
 from orca.model.preview import CopyRequest
@@ -44,8 +43,6 @@ class DeployInput(msgspec.Struct, frozen=True, kw_only=True):
     builds: tuple[BuildSpec, ...] = ()
     warnings: tuple[str, ...] = ()
     logins: dict[str, RegistryCredentials] = {}
-    unshipped_specs: tuple[ServiceSpec, ...] = ()
-    """`specs` with host paths in place of config bundles, for a cluster that is still being upgraded."""
     host_binds: dict[ServiceId, tuple[MountSpec, ...]] = {}
     keep: tuple[ServiceId, ...] = ()
     """Deployed services that are not pruned."""
@@ -126,7 +123,6 @@ async def deploy_services(
         secrets=given.secrets,
         lock=options.lock,
         logins=given.logins,
-        builds={build.image: "" for build in given.builds},  # lets the client warn about a node that ignores rebuilds
         keep_images=options.keep_images,
         ticket=ticket,
         host_binds=given.host_binds,
@@ -140,7 +136,7 @@ async def deploy_services(
         await options.confirm(risks)
     if options.before_submit is not None and (renewed := await options.before_submit()) is not None:
         request = msgspec.structs.replace(request, ticket=renewed)
-    reply = await send_specs(client.deploy, request, given.unshipped_specs, report)
+    reply = await client.deploy(request)
     for warning in reply.warnings:
         report(SpecWarning(text=warning))
     return await _follow(client, given, reply, report, options)
@@ -189,20 +185,6 @@ async def _build(
 ) -> None:
     report(BuildStarted(tag=build.image, context=build.context))
     request = msgspec.structs.replace(await trio.to_thread.run_sync(request_of, build), logins=logins, ticket=ticket)
-    try:
-        await _send_build(client, build, request, report)
-    except UnsupportedMediaTypeError as error:
-        older = "this node runs an older release"
-        if essential := request.options.essential():
-            raise InvalidRequestError(
-                f"cannot build {build.image}: {older}, which lacks these build options: {', '.join(essential)}",
-                hint="upgrade it, or deploy through an upgraded node",
-            ) from error
-        report(SpecWarning(text=f"{older}, which ignores these build options: {', '.join(request.options.given())}"))
-        await _send_build(client, build, msgspec.structs.replace(request, options=BuildOptions()), report)
-
-
-async def _send_build(client: NodeClient, build: BuildSpec, request: ImageBuild, report: Report) -> None:
     last: list[str] = []
     try:
         async with aclosing(build_chunks(build, request)) as tar, client.build(tar, request) as lines:

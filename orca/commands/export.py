@@ -9,7 +9,7 @@ import trio
 from orca.client import NodeClient
 from orca.client.backups import write_atomically
 from orca.commands.name_resolution import select_services
-from orca.errors import ConflictError, InvalidRequestError, NotAvailableError, NotFoundError
+from orca.errors import ConflictError, InvalidRequestError, NotFoundError
 from orca.model.job_derivation import is_run
 from orca.model.spec import ServiceSpec, blobs_of
 from orca.specs.service_file_export import export_specs
@@ -51,13 +51,5 @@ async def _write_blobs(client: NodeClient, specs: Sequence[ServiceSpec], directo
     for digest, service in {digest: spec.id for spec in specs for digest in blobs_of(spec)}.items():
         path = directory / blob_path(digest)
         await path.parent.mkdir(exist_ok=True)
-        try:
-            async with client.service_blob(service, digest) as chunks:
-                await write_atomically(Path(path), chunks)
-        except NotFoundError as error:
-            if "/v1/services/" not in error.message:
-                raise
-            raise NotAvailableError(
-                f"{client.address} runs an older version of Orca, which cannot export modules and files",
-                hint="upgrade it, or export without --output",
-            ) from error
+        async with client.service_blob(service, digest) as chunks:
+            await write_atomically(Path(path), chunks)

@@ -15,7 +15,7 @@ from orca.commands.name_resolution import (
     split_slot,
 )
 from orca.commands.project_logs import follow_project, read_merged
-from orca.errors import AmbiguousNameError, InvalidRequestError, NotAvailableError, NotFoundError
+from orca.errors import AmbiguousNameError, NotFoundError
 from orca.model.allocation import DesiredStatus, Phase
 from orca.model.core_api_view import LogRecord, ServiceView
 from orca.model.ids import AllocationId, ServiceId
@@ -59,16 +59,7 @@ async def read_logs(
         if replaced is None:
             raise
         chosen = _Selection(allocation=replaced, is_previous=True)
-    try:
-        await _read(client, chosen, show, follow=follow, tail=tail, since_ms=since_ms)
-    except InvalidRequestError as error:
-        if not chosen.is_previous:
-            raise
-        if is_previous:
-            raise NotAvailableError(
-                f"{client.address} runs an older version of Orca, which does not keep the logs of replaced replicas",
-                hint="upgrade it, or select another node with --node",
-            ) from error
+    await _read(client, chosen, show, follow=follow, tail=tail, since_ms=since_ms)
 
 
 async def _read(
@@ -117,10 +108,7 @@ def _select_previous(name: str, services: Sequence[ServiceView]) -> _Selection:
 async def _find_replaced(client: NodeClient, prefix: str) -> AllocationId | None:
     """Return the replaced replica whose ID starts with `prefix`, if its log was kept. Raises AmbiguousNameError."""
     last_lines: list[LogRecord] = []
-    try:
-        await _read(client, _Selection(is_previous=True), last_lines.append, tail=1)
-    except InvalidRequestError:
-        return None  # an older node
+    await _read(client, _Selection(is_previous=True), last_lines.append, tail=1)
     found = sorted({one.allocation for one in last_lines if one.allocation.startswith(prefix)})
     if len(found) > 1:
         raise AmbiguousNameError(

@@ -1,7 +1,6 @@
 """`orca plan`: preview a deploy."""
 
 from collections.abc import Sequence
-from functools import partial
 
 import trio
 from msgspec.structs import replace
@@ -10,7 +9,6 @@ from orca.client import NodeClient
 from orca.commands.build_context import source_digest
 from orca.commands.build_requests import bases_of, in_build_order
 from orca.commands.deploy import DeployInput
-from orca.commands.mixed_version_deploy import send_specs
 from orca.commands.progress import Report, SpecWarning
 from orca.errors import InvalidRequestError
 from orca.image_build_fingerprint import chained_digest
@@ -48,6 +46,7 @@ async def plan_services(
         prune=prune,
         keep=given.keep,
         secrets=given.secrets,
+        has_secret_values=True,
         logins=given.logins,
         builds=builds,
         host_binds=given.host_binds,
@@ -55,7 +54,7 @@ async def plan_services(
         seeds=given.seeds,
         copy=copy,
     )
-    reply = await send_specs(partial(_send, client), request, given.unshipped_specs, report)
+    reply = await client.plan(request)
     for warning in reply.warnings:
         report(SpecWarning(text=warning))
     if any(plan.entering or plan.leaving for plan in reply.failover):
@@ -72,17 +71,6 @@ def with_sizes(plan: FailoverPlan, volumes: Sequence[VolumeView]) -> FailoverPla
     return replace(
         plan, needed_bytes=sum(max(found, default=0) for found in sizes.values()), unmeasured=tuple(unmeasured)
     )
-
-
-async def _send(client: NodeClient, request: DeployRequest) -> PlanReply:
-    """Request a plan. An empty secret needs a field that older nodes reject; they compare no secrets anyway."""
-    if not all(request.secrets.values()):
-        try:
-            return await client.plan(replace(request, has_secret_values=True))
-        except InvalidRequestError as error:
-            if error.unknown_field is None:
-                raise
-    return await client.plan(request)
 
 
 def has_changes(reply: PlanReply) -> bool:

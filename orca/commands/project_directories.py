@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from orca import safe_paths
 from orca.client import NodeClient
 from orca.commands.deploy import DeployInput
-from orca.errors import ForbiddenError, InvalidRequestError, NotFoundError, PayloadTooLargeError
+from orca.errors import ForbiddenError, InvalidRequestError, PayloadTooLargeError
 from orca.model.ids import BlobDigest, ProjectName, ServiceId, split_service_id
 from orca.model.sources.directories import (
     GIT_PLACEHOLDERS,
@@ -79,7 +79,7 @@ class _Files:
 async def with_project_directories(
     client: NodeClient, given: DeployInput, binds: Sequence[RelativeBind], service_files: Sequence[str], upload: Upload
 ) -> DeployInput:
-    """Return `given` with the project's own paths. A node of an earlier release gets the local ones.
+    """Return `given` with the project's own paths.
 
     A commit has no `service_files`, because its files do not stay.
     """
@@ -135,7 +135,7 @@ async def _find(
     request = DirectoriesRequest(directories=tuple(asked), service_files=tuple(service_files))
     try:
         reply = await client.about_sources.directories(project, request)
-    except (NotFoundError, ForbiddenError):  # an earlier release, or a preview that this token is about to create
+    except ForbiddenError:  # a preview that this token is about to create
         return (), False
     return reply.directories, reply.is_preview
 

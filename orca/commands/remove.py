@@ -10,10 +10,9 @@ from orca.commands.change_outcome import ChangeOutcome, finish
 from orca.commands.name_resolution import resolve_services, slot_name
 from orca.commands.progress import Report, SpecWarning
 from orca.commands.rollout_tracker import Goal, GoalKind
-from orca.errors import NotFoundError, OrcaError, UpgradePendingError
 from orca.model.allocation import TERMINAL_PHASES, DesiredStatus
-from orca.model.core_api_view import AllocationView, ServiceChange
-from orca.model.ids import ServiceId, display_name
+from orca.model.core_api_view import AllocationView, ChangeReply, ServiceChange
+from orca.model.ids import ServiceId
 from orca.model.removal import RemovalRequest
 
 REPLICAS_STOP_S_MAX: Final = 60.0
@@ -33,53 +32,22 @@ async def remove_services(
     Either all are removed or none. Raises NotFoundError, AmbiguousNameError or API errors.
     """
     services = tuple(one.id for one in resolve_services(names, (await client.services()).services))
-    if len(services) <= 1:
-        changes = await _remove_in_turn(client, services, report)
+    if len(services) == 1:
+        changes = _reported(await client.remove(services[0]), report)
     else:
-        try:
-            changes = await remove_atomically(client, RemovalRequest(services=services), report)
-        except UpgradePendingError:
-            report(SpecWarning(text="until every node is upgraded, services are removed one at a time"))
-            changes = await _remove_in_turn(client, services, report)
+        changes = await remove_atomically(client, RemovalRequest(services=services), report)
     return await wait_for_removal(client, changes, report, is_detached=is_detached, timeout_s=timeout_s)
 
 
 async def remove_atomically(client: NodeClient, request: RemovalRequest, report: Report) -> tuple[ServiceChange, ...]:
-    """Commit a removal. Raises UpgradePendingError if a node is too old for it."""
-    try:
-        reply = await client.remove_together(request)
-    except NotFoundError as error:
-        if "/v1/removals" not in error.message:
-            raise
-        raise UpgradePendingError(
-            f"{client.address} runs an older version of Orca; nothing was removed",
-            hint="upgrade it, select another node with --node, or name the services with `orca rm`",
-        ) from error
+    """Commit a removal, and report its warnings."""
+    return _reported(await client.remove_together(request), report)
+
+
+def _reported(reply: ChangeReply, report: Report) -> tuple[ServiceChange, ...]:
     for text in reply.warnings:
         report(SpecWarning(text=text))
     return reply.changes
-
-
-async def _remove_in_turn(
-    client: NodeClient, services: Sequence[ServiceId], report: Report
-) -> tuple[ServiceChange, ...]:
-    """Remove each service with a change of its own. An error names those that are already gone."""
-    changes: list[ServiceChange] = []
-    for service in services:
-        try:
-            reply = await client.remove(service)
-        except OrcaError as error:
-            if not changes:
-                raise
-            if isinstance(error, NotFoundError):
-                continue  # a deploy job goes with its service
-            removed = ", ".join(display_name(one.service) for one in changes)
-            message = f"removed {removed}, then stopped at {display_name(service)}: {error.message}"
-            raise type(error)(message, hint=error.hint) from error
-        changes += reply.changes
-        for text in reply.warnings:
-            report(SpecWarning(text=text))
-    return tuple(changes)
 
 
 async def wait_for_removal(

@@ -5,9 +5,8 @@ from orca.commands.change_outcome import ChangeOutcome, finish
 from orca.commands.name_resolution import named_project, resolve_service
 from orca.commands.progress import Report, SpecWarning
 from orca.commands.rollout_tracker import goals_of
-from orca.errors import InvalidRequestError, NotFoundError, UpgradePendingError
-from orca.model.core_api_view import ChangeReply
-from orca.model.ids import ProjectName, SpecRevision
+from orca.errors import InvalidRequestError
+from orca.model.ids import SpecRevision
 from orca.model.project_view import ActionPlan
 
 
@@ -30,7 +29,7 @@ async def rollback_service(
     if project is None:
         reply = await client.rollback(resolve_service(name, services).id, revision)
     elif revision is None:
-        reply = await _roll_back_project(client, project)
+        reply = await client.rollback_project(project)
     else:
         raise InvalidRequestError(
             f"--to needs a service, but {project} is a project", hint="omit --to to undo the project's last deploy"
@@ -51,15 +50,3 @@ async def plan_rollback(client: NodeClient, name: str, revision: int | None) -> 
             hint="write PROJECT/; for a service, `orca history SERVICE` shows what each revision changed",
         )
     return await client.plan_project_rollback(project)
-
-
-async def _roll_back_project(client: NodeClient, project: ProjectName) -> ChangeReply:
-    try:
-        return await client.rollback_project(project)
-    except NotFoundError as error:
-        if "/v1/projects/" not in error.message:
-            raise
-        raise UpgradePendingError(
-            f"{client.address} runs an older version of Orca; nothing was rolled back",
-            hint="upgrade it, or name one service at a time",
-        ) from error

@@ -143,11 +143,11 @@ async def _wait_for_all_nodes(client: NodeClient, goals: tuple[Goal, ...]) -> tu
     try:
         return (await client.ready(services, within_s=PROPAGATION_S)).silent
     except OrcaError:
-        return ()  # the change has succeeded; older nodes lack this endpoint
+        return ()  # the change has succeeded
 
 
 async def _diagnoses(client: NodeClient, failures: tuple[ServiceFailure, ...]) -> dict[ServiceId, DiagnosisReply]:
-    """Ask the node why the first few services failed. Older nodes cannot say."""
+    """Ask the node why the first few services failed."""
     found = {}
     # Services that only waited for a failed job, or went back with another, have no unhealthy replica to explain.
     with_replicas = [failure for failure in failures if failure.unhealthy]

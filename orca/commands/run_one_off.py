@@ -2,42 +2,30 @@
 
 A run is an ordinary job: a service with one replica that never restarts, a generated name and the label `one-off`. The
 waiting client removes it. Runs that are detached or have lost their client remain for inspection; each project keeps
-its latest `RUNS_KEPT` finished runs.
-
-The CLI attaches to a run (`attached_run`), and reads its log only on older nodes.
+its latest `ONE_OFF_RUNS_KEPT` finished runs. `attached_run` connects a run to the terminal.
 """
 
 import re
-from collections import Counter
-from collections.abc import Callable, Iterable
-from contextlib import suppress
-from typing import Final
+from collections.abc import Iterable
 
 import msgspec
-import trio
 
 from orca.client import NodeClient
 from orca.client.api import fresh_request_id
 from orca.commands.deploy import DeployInput
 from orca.commands.deploy_docker_credentials import with_docker_logins
-from orca.commands.logged_output import LoggedOutput
 from orca.commands.name_resolution import resolve_service
 from orca.commands.progress import Accepted, Report, SpecWarning
 from orca.commands.rollout_tracker import Goal, GoalKind
-from orca.commands.rollout_waiter import WaitOutcome, wait_for
 from orca.errors import (
-    DeployFailedError,
     InvalidRequestError,
-    NodeUnreachableError,
-    NotAvailableError,
     NotFoundError,
     OrcaError,
 )
-from orca.model.allocation import TERMINAL_PHASES
-from orca.model.core_api_view import DeployRequest, LogRecord, ServiceView
+from orca.model.core_api_view import DeployRequest, ServiceView
 from orca.model.ids import DEFAULT_PROJECT, ProjectName, ServiceId, ServiceName
 from orca.model.job_derivation import ONE_OFF, one_off_of, with_command
-from orca.model.run_names import ONE_OFF_RUNS_KEPT, runs_to_prune
+from orca.model.run_names import runs_to_prune
 from orca.model.spec import (
     ContainerImage,
     Resources,
@@ -45,15 +33,6 @@ from orca.model.spec import (
     WasmModule,
     WasmWorld,
 )
-from orca.model.units import WallMs
-
-RUNS_KEPT: Final = ONE_OFF_RUNS_KEPT
-_POLL_S: Final = 0.2
-_REMOVAL_S: Final = 10.0
-_LOG_SILENCE_S: Final = 30.0
-"""The longest wait for the next of a finished run's remaining lines."""
-
-ShowLine = Callable[[LogRecord], None]
 
 
 class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
@@ -77,7 +56,8 @@ async def make_run(client: NodeClient, target: str, command: tuple[str, ...], op
 
     Raises AmbiguousNameError, or InvalidRequestError if the target cannot run a command.
     """
-    services = (await client.services()).services
+    # Unlike the list of services, the status rejects a node that is too old to attach to before the command starts.
+    services = (await client.status()).services
     try:
         own = [one for one in services if (one.project, one.name) == (options.project, target)]
         found = resolve_service(target, own or services)
@@ -119,117 +99,6 @@ async def start_run(client: NodeClient, spec: ServiceSpec, report: Report) -> Go
         report(SpecWarning(text=warning))
     report(Accepted(changes=reply.changes))
     return Goal(service=spec.id, kind=GoalKind.HEALTHY, revision=reply.changes[0].revision)
-
-
-async def run_to_completion(
-    client: NodeClient, spec: ServiceSpec, show: ShowLine, report: Report, *, is_verified: bool = False
-) -> RunOutcome:
-    """Start the job, stream its log to `show`, remove it, and return its exit code.
-
-    The job is also removed on cancellation. Raises DeployFailedError if the command never ran or its result is unknown,
-    and with `is_verified` if the lines may differ from what it wrote to stdout.
-    """
-    shown, problem = LoggedOutput(spec.log), ""
-
-    def record_and_show(record: LogRecord) -> None:
-        shown.add(record)
-        show(record)
-
-    try:
-        goal = await start_run(client, spec, report)
-        output = _Output(client, spec.id, record_and_show)
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(output.follow)
-            wait = await wait_for(client, (goal,), report)
-            nursery.cancel_scope.cancel()
-        if not await output.read_rest():
-            report(SpecWarning(text="the output may be incomplete: the node did not send the rest of the log"))
-        if is_verified:
-            problem = shown.problem or await _compare_with_log(client, spec, shown)
-    finally:
-        with trio.move_on_after(_REMOVAL_S, shield=True):
-            await _remove(client, spec.id)
-    code = _exit_code(wait)
-    if problem and code == 0:
-        raise DeployFailedError(
-            f"the command succeeded, but its output may be corrupt: {problem}",
-            hint="do not rely on this output; `orca run` delivers exact bytes once every node is upgraded",
-        )
-    return RunOutcome(service=spec.id, exit_code=code)
-
-
-async def _compare_with_log(client: NodeClient, spec: ServiceSpec, shown: LoggedOutput) -> str:
-    """Read the finished log in one go, and return how `shown` differs from it."""
-    logged = LoggedOutput(spec.log)
-    async with client.logs(service=spec.id) as records:
-        async for record in records:
-            if record.stream == "orca":
-                return record.text
-            logged.add(record)
-    return "" if logged.digest() == shown.digest() else "lines were lost or repeated"
-
-
-def _exit_code(wait: WaitOutcome) -> int:
-    error = wait.error()
-    if error is None:
-        if any(one.is_stopped for one in wait.services):
-            raise DeployFailedError("the run was stopped before it finished", hint="`orca events` shows why")
-        return 0
-    failed = [replica for failure in wait.failures for replica in failure.unhealthy if replica.phase in TERMINAL_PHASES]
-    codes = [replica.exit_code for replica in failed if replica.exit_code]
-    if not codes:
-        raise error
-    return codes[-1]
-
-
-class _Output:
-    """Delivers each log line of a run exactly once, across reconnects."""
-
-    def __init__(self, client: NodeClient, service: ServiceId, show: ShowLine) -> None:
-        self._client = client
-        self._service = service
-        self._show = show
-        self._last_ms: WallMs | None = None
-        self._at_last_ms: Counter[tuple[str, str]] = Counter()
-
-    async def follow(self) -> None:
-        """Stream lines until cancelled."""
-        while True:
-            # The node does not know the job yet or is briefly unreachable; `wait_for` reports that.
-            with suppress(NotFoundError, NodeUnreachableError, NotAvailableError):
-                await self._read(is_followed=True)
-            await trio.sleep(_POLL_S)
-
-    async def read_rest(self) -> bool:
-        """Read the remaining lines, however long that takes while they keep coming. Return whether all were read."""
-        # An error is not raised, because the exit code matters more.
-        with (
-            trio.move_on_after(_LOG_SILENCE_S) as silence,
-            suppress(NotFoundError, NodeUnreachableError, NotAvailableError),
-        ):
-            await self._read(is_followed=False, silence=silence)
-            return True
-        return False
-
-    async def _read(self, *, is_followed: bool, silence: trio.CancelScope | None = None) -> None:
-        # Lines can share a millisecond, so re-read the last one and deduplicate by content.
-        again = self._at_last_ms.copy()
-        last_ms = self._last_ms
-        since_ms = None if last_ms is None else WallMs(last_ms - 1)
-        async with self._client.logs(service=self._service, follow=is_followed, since_ms=since_ms) as records:
-            async for record in records:
-                key = (record.stream, record.text)
-                if record.at_ms == last_ms and again[key] > 0:
-                    again[key] -= 1
-                    continue
-                if self._last_ms is None or record.at_ms > self._last_ms:
-                    self._last_ms = record.at_ms
-                    self._at_last_ms.clear()
-                if record.at_ms == self._last_ms:
-                    self._at_last_ms[key] += 1
-                self._show(record)
-                if silence is not None:
-                    silence.relative_deadline = _LOG_SILENCE_S
 
 
 async def _prune_old_runs(client: NodeClient, services: Iterable[ServiceView], project: ProjectName) -> None:

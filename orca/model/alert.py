@@ -2,11 +2,9 @@
 
 import enum
 from collections.abc import Collection
-from typing import Annotated
 
 import msgspec
 
-from orca.model.compatibility.fields import Since
 from orca.model.core_api_view import NodeSilence, Observation
 from orca.model.event import Severity
 from orca.model.ids import (
@@ -153,7 +151,7 @@ class PossibleCause(msgspec.Struct, frozen=True, kw_only=True):
     because: str
     command: str
     kind: CauseKind = CauseKind.OTHER
-    fix: Annotated[CauseFix | None, Since(7)] = None
+    fix: CauseFix | None = None
 
     def fixed_by(self, fix: CauseFix) -> "PossibleCause":
         """Return the same cause with the command of `fix`."""
@@ -203,8 +201,7 @@ class SummaryAuthor(enum.Enum):
 class AlertSummary(msgspec.Struct, frozen=True, kw_only=True):
     """The rules' finding in two sentences: what broke and its likely cause, then the next step.
 
-    `is_pending` means that a model is still writing the alert's `prose`. Only older nodes set `model` and `note`, if
-    their model chose a log line or a change to quote, or failed to.
+    `is_pending` means that a model is still writing the alert's `prose`. `model` and `note` are always empty.
     """
 
     text: str
@@ -221,11 +218,11 @@ class RankedBy(enum.Enum):
     WORDS = "words"
     """Keywords in the workload's logs."""
     MODEL = "model"
-    """Only older nodes let their language model choose a cause."""
+    """No longer used."""
 
 
 class CauseRanking(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """Ranking method for the possible causes. `note` is set only by older nodes."""
+    """Ranking method for the possible causes. `note` is always empty."""
 
     by: RankedBy
     note: str = ""
@@ -234,7 +231,7 @@ class CauseRanking(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
 class AlertProse(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The summary that `model` wrote of an incident: what the error means, and how it can arise. It may be wrong.
 
-    `note` says why there is no `text`. `sentences` has the same text. Only older nodes set the other fields.
+    `note` says why there is no `text`. `sentences` has the same text. The other fields are no longer set.
     """
 
     model: str
@@ -378,11 +375,8 @@ class AlertView(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def headline(self) -> str:
-        """The rules' finding, marked if an older node's model added to it, or else the first fact."""
-        if self.summary is None:
-            return self.facts[0]
-        mark = " (last quote chosen by a model)" if self.summary.by is SummaryAuthor.MODEL else ""
-        return self.summary.text + mark
+        """The rules' finding, or else the first fact."""
+        return self.facts[0] if self.summary is None else self.summary.text
 
     @property
     def headline_with_impact(self) -> str:

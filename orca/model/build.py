@@ -62,7 +62,7 @@ class BuildOptions(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
         return list(msgspec.to_builtins(self, builtin_types=(bytes,)))
 
     def essential(self) -> list[str]:
-        """List the options that are set and that only BuildKit provides. Release 0.1.0 ignored the others."""
+        """List the options that are set and that only BuildKit provides."""
         optional = ("labels", "tags", "no_cache", "pull", "platform", "cache_from", "shm_bytes")
         return [name for name in self.given() if name not in optional]
 

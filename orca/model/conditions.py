@@ -29,10 +29,7 @@ _FAILOVER_TONES: Final = {
 
 
 def with_conditions(reply: R) -> R:
-    """Return `reply` with its conditions and counts, unless it has them. Its services must have their alerts."""
-    if reply.counts is not None:
-        return reply
-
+    """Return `reply` with its conditions and counts. Its services must have their alerts."""
     without_data: set[ServiceId] = set()
     for view in reply.failover:
         if view.state is FailoverState.DOWN:

@@ -30,7 +30,7 @@ def network_of(spec: ServiceSpec) -> NetworkOptions:
 
 
 def with_options(spec: ServiceSpec, **changes: Any) -> ServiceSpec:
-    """Change container options. A spec without any has None, as older releases require."""
+    """Change container options. A spec without any has None, so that equal specs have one stored form."""
     if not isinstance(spec.source, ContainerImage):
         return spec
     options = replace(options_of(spec), **changes)
@@ -38,7 +38,7 @@ def with_options(spec: ServiceSpec, **changes: Any) -> ServiceSpec:
 
 
 def with_network(spec: ServiceSpec, **changes: Any) -> ServiceSpec:
-    """Change network options. A spec without any has None, as older releases require."""
+    """Change network options. A spec without any has None, so that equal specs have one stored form."""
     network = replace(network_of(spec), **changes)
     network = replace(
         network,

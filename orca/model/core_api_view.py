@@ -10,7 +10,6 @@ import msgspec
 
 from orca.model.allocation import DesiredStatus, Endpoint, Health, Phase, PrepareProgress
 from orca.model.build import BuildOptions
-from orca.model.compatibility.fields import Since
 from orca.model.event import NodeEvent
 from orca.model.failover_view import FailoverView
 from orca.model.ids import (
@@ -163,7 +162,7 @@ class ServiceView(_View, frozen=True):
     restore: str = ""
     """While its project is being restored: what that is doing."""
     condition: Condition | None = None
-    """Its state as every client shows it. Like `counts`, it is null from a node of 0.3.0."""
+    """Its state as every client shows it."""
     run_of: ServiceId | None = None
     """For a run: the service whose workload it runs."""
 
@@ -268,8 +267,8 @@ class DeployRequest(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
     ticket: int = 0
     keep: tuple[ServiceId, ...] = ()
     credentials: Annotated[tuple[str, ...], msgspec.Meta(max_length=10_000)] = ()
-    copy: Annotated[CopyRequest | None, Since(4, key="copy")] = None
-    rehearsal: Annotated[RehearsalRequest | None, Since(6, key="--rehearse")] = None
+    copy: CopyRequest | None = None
+    rehearsal: RehearsalRequest | None = None
     variables: dict[ProjectName, ProjectVariables] = {}
     seeds: dict[str, Seed] = {}
 

@@ -11,6 +11,6 @@ TICKET_VARIABLE: Final = "ORCA_DEPLOY_TICKET"
 
 
 class TicketReply(msgspec.Struct, frozen=True, kw_only=True):
-    """A position in the cluster's log, or 0 until every node supports tickets."""
+    """A position in the cluster's log."""
 
     ticket: int

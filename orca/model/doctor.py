@@ -134,8 +134,7 @@ class NodeReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     `possible_relays` describes local programs that need no API token, and that might be tunnels or proxies.
     `store_problem`, if set, explains why it cannot store changes, and so cannot vote. `dial_problem`, if set,
     explains why peers cannot connect to it. `address_problem` is set if its host has lost the address that it
-    advertises. `witness_problem` says why it is not a witness, although its settings ask for that. `host` is null up
-    to release 0.5.0.
+    advertises. `witness_problem` says why it is not a witness, although its settings ask for that.
     """
 
     node: NodeId

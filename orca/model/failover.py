@@ -1,11 +1,10 @@
 """Failover of a project's volumes: its settings, and what each node reports about its copy."""
 
 import enum
-from typing import Annotated, Final
+from typing import Final
 
 import msgspec
 
-from orca.model.compatibility.fields import Since
 from orca.model.ids import NodeId, ProjectName
 from orca.model.postgres import Priority
 from orca.model.units import WallMs
@@ -39,9 +38,9 @@ class FailoverSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
     rebuild_after_s: float = 300.0
     verify_every_s: float = 86_400.0
     history: HistorySpec = HistorySpec()
-    snapshot_every_s: Annotated[float, Since(5, key="failover.snapshot_every")] = DEFAULT_SNAPSHOT_EVERY_S
-    is_strict: Annotated[bool, Since(6)] = False
-    disposable: Annotated[tuple[str, ...], Since(7)] = ()
+    snapshot_every_s: float = DEFAULT_SNAPSHOT_EVERY_S
+    is_strict: bool = False
+    disposable: tuple[str, ...] = ()
 
     def __post_init__(self) -> None:
         # msgspec omits only the default object itself. An equal value from a file or a request would be encoded, and

@@ -107,7 +107,7 @@ class FailoverView(_View, frozen=True, kw_only=True):
     failed held responses. `delay_problem` explains that and what to do, unless `problem` has a worse reason. A delay is
     not among the `concerns`, because it does not reduce the protection.
 
-    `protection` is the verdict for users. It is None if nothing is meant to fail over, and from a node of 0.3.0.
+    `protection` is the verdict for users. It is None if nothing is meant to fail over.
     `condition` and `remarks` put all that into words, except in a list of volumes.
 
     `witness_names` are the nodes that stand in for a third server. Beside those, `alone_since_ms` is set while the

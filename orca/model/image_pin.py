@@ -83,13 +83,8 @@ def with_image(spec: ServiceSpec, image: str) -> ServiceSpec:
     return msgspec.structs.replace(spec, source=msgspec.structs.replace(spec.source, image=image))
 
 
-def alias_of(name: str, pin: ImagePin) -> str:
-    """Extend `repository:tag` to a name that only this image has, for nodes that predate pins."""
-    return f"{name}-orca-{pin.fingerprint[:16]}" if pin.is_local else f"{name}@{pin.digest}"
-
-
 def without_alias(image: str) -> str:
-    """Undo `alias_of`."""
+    """Remove the suffix that makes an image's name unique in a spec that an earlier release stored."""
     name = _ALIAS_SUFFIX.sub("", image)
     return name if ":" in name.rpartition("/")[2] else image
 

@@ -1,11 +1,10 @@
 """Per-service settings of the ingress proxy."""
 
 import enum
-from typing import Annotated, Final
+from typing import Final
 
 import msgspec
 
-from orca.model.compatibility.fields import Since
 from orca.model.route_rules import NO_RULES, RouteRules
 
 
@@ -93,8 +92,8 @@ class IngressSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
     copy_max: int = 0
     has_breaker: bool = False
     preview_header: str = ""
-    unheld_ports: Annotated[tuple[int, ...], Since(5)] = ()
-    tunnel: Annotated[bool | None, Since(6, key="ingress.tunnel")] = None
+    unheld_ports: tuple[int, ...] = ()
+    tunnel: bool | None = None
 
 
 _PRIVATE_SUFFIXES: Final = ("localhost", "local", "internal", "lan", "home.arpa", "invalid", "onion")

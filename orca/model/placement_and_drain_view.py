@@ -108,7 +108,6 @@ class DrainRequest(_Request, frozen=True):
     reason: str = ""
     deadline_s: float | None = None
     with_volumes: bool | msgspec.UnsetType = msgspec.UNSET
-    """Left out unless it is set, because older nodes reject the field."""
 
 
 class UndrainRequest(_Request, frozen=True):

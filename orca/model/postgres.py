@@ -1,11 +1,9 @@
 """Replicated Postgres: its settings, what each member reports, and how the API shows it."""
 
 import enum
-from typing import Annotated
 
 import msgspec
 
-from orca.model.compatibility.fields import Since
 from orca.model.ids import NodeId, RequestId
 from orca.model.units import WallMs
 
@@ -26,7 +24,7 @@ class PostgresSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
     standbys: int = 2
     prefer: Priority = Priority.DURABILITY
     rebuild_after_s: float = 300.0
-    is_strict: Annotated[bool, Since(6)] = False
+    is_strict: bool = False
 
 
 class PostgresRole(enum.Enum):

@@ -5,7 +5,6 @@ from typing import Annotated, Final
 
 import msgspec
 
-from orca.model.compatibility.fields import Since
 from orca.model.ids import ProjectName
 from orca.model.units import WallMs
 
@@ -33,7 +32,7 @@ class CopyRequest(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True,
     at_ms: Annotated[WallMs, msgspec.Meta(ge=0, le=2**53)] | None = None
     expires_s: Annotated[float, msgspec.Meta(ge=1, le=LIFETIME_S_MAX)] | None = None
     allows: Annotated[tuple[Allowance, ...], msgspec.Meta(max_length=16)] = ()
-    budget_bytes: Annotated[BudgetBytes | None, Since(5, key="budget")] = None
+    budget_bytes: BudgetBytes | None = None
 
 
 class CopyView(msgspec.Struct, frozen=True, kw_only=True):

@@ -1,11 +1,9 @@
 """Rollout settings: how a new revision replaces the previous one."""
 
 import enum
-from typing import Annotated
 
 import msgspec
 
-from orca.model.compatibility.fields import Since
 from orca.model.ids import ServiceName
 
 
@@ -71,4 +69,4 @@ class DeploySpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
     before: JobSpec | None = None
     after: JobSpec | None = None
     before_timeout_s: float = 3600.0
-    allows_overlap: Annotated[bool, Since(2)] = False
+    allows_overlap: bool = False

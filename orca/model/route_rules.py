@@ -1,10 +1,7 @@
 """Per-route proxy rules: limits, authentication and headers."""
 
-from typing import Annotated
-
 import msgspec
 
-from orca.model.compatibility.fields import Since
 from orca.model.failover import HELD_METHODS
 from orca.model.units import Bytes
 
@@ -69,7 +66,7 @@ class RouteRules(_Part, frozen=True):
     security_headers: bool = False
     compress: bool = False
     sticky: str | None = None
-    hold: Annotated[tuple[str, ...] | None, Since(4, key="hold")] = None
+    hold: tuple[str, ...] | None = None
 
     @property
     def held_methods(self) -> tuple[str, ...]:

@@ -7,11 +7,11 @@ uses directly. Specs are compared by value.
 import enum
 import hashlib
 import math
-from typing import Annotated, Any, TypeAlias
+from typing import Any, TypeAlias
 
 import msgspec
 
-from orca.model.compatibility.fields import Since, fields_of
+from orca.model.compatibility.fields import fields_of
 from orca.model.container_options import ContainerOptions
 from orca.model.failover import FailoverSpec
 from orca.model.gpu import GpuRequest
@@ -142,8 +142,8 @@ class ImageOrigin(_Value, frozen=True):
     node: NodeId | None = None
     source: str = ""
     bases: dict[str, str] = {}
-    architectures: Annotated[tuple[str, ...], Since(5)] = ()
-    version: Annotated[str, Since(7)] = ""
+    architectures: tuple[str, ...] = ()
+    version: str = ""
 
 
 class ContainerImage(_Value, frozen=True, tag="container"):
@@ -173,10 +173,10 @@ class ContainerImage(_Value, frozen=True, tag="container"):
     shm_bytes: Bytes | None = None
     extra_hosts: tuple[str, ...] = ()
     stop_signal: str | None = None
-    digest: Annotated[str, Since(2)] = ""
-    volumes: Annotated[tuple[str, ...], Since(2)] = ()
-    origin: Annotated[ImageOrigin | None, Since(2)] = None
-    options: Annotated[ContainerOptions | None, Since(2)] = None
+    digest: str = ""
+    volumes: tuple[str, ...] = ()
+    origin: ImageOrigin | None = None
+    options: ContainerOptions | None = None
 
 
 class WasmModule(_Value, frozen=True, tag="wasm"):
@@ -191,8 +191,8 @@ class WasmModule(_Value, frozen=True, tag="wasm"):
     world: WasmWorld = WasmWorld.AUTO
     args: tuple[str, ...] = ()
     request_timeout_s: float = 30.0
-    allowed_hosts: Annotated[tuple[str, ...], Since(2)] = ()
-    has_orca_env: Annotated[bool, Since(2)] = True
+    allowed_hosts: tuple[str, ...] = ()
+    has_orca_env: bool = True
 
 
 WorkloadSource: TypeAlias = ContainerImage | WasmModule
@@ -292,11 +292,11 @@ class MountSpec(_Value, frozen=True):
     source: str = ""
     read_only: bool = False
     size_bytes: Bytes | None = None
-    shared: Annotated[bool, Since(2)] = False
-    is_data: Annotated[bool, Since(2)] = True
-    must_exist: Annotated[bool, Since(2)] = False
-    content: Annotated[BlobDigest | None, Since(2)] = None
-    options: Annotated[MountOptions | None, Since(2)] = None
+    shared: bool = False
+    is_data: bool = True
+    must_exist: bool = False
+    content: BlobDigest | None = None
+    options: MountOptions | None = None
 
 
 class FileSpec(_Value, frozen=True):
@@ -310,8 +310,8 @@ class FileSpec(_Value, frozen=True):
     secret: str | None = None
     is_fence: bool = False
     mode: int = 0o444
-    uid: Annotated[int, Since(3)] = 0
-    gid: Annotated[int, Since(3)] = 0
+    uid: int = 0
+    gid: int = 0
 
 
 class DependencySpec(_Value, frozen=True):
@@ -323,8 +323,8 @@ class DependencySpec(_Value, frozen=True):
 
     service: ServiceName
     condition: DependencyCondition = DependencyCondition.STARTED
-    is_required: Annotated[bool, Since(2)] = True
-    restarts: Annotated[bool, Since(2)] = False
+    is_required: bool = True
+    restarts: bool = False
 
 
 class RestartSpec(_Value, frozen=True):
@@ -336,7 +336,7 @@ class RestartSpec(_Value, frozen=True):
 
     policy: RestartPolicy = RestartPolicy.ALWAYS
     attempts_max: int | None = None
-    may_finish: Annotated[bool, Since(2)] = False
+    may_finish: bool = False
 
 
 class Preference(_Value, frozen=True):
@@ -369,8 +369,8 @@ class PlacementSpec(_Value, frozen=True):
     beside: tuple[ServiceName, ...] = ()
     apart_from: tuple[ServiceName, ...] = ()
     copies_per_node_max: int | None = None
-    rebalance: Annotated[bool, Since(3)] = True
-    architecture: Annotated[str | None, Since(5)] = None
+    rebalance: bool = True
+    architecture: str | None = None
 
 
 class DisconnectSpec(_Value, frozen=True):
@@ -434,7 +434,7 @@ class ScheduleSpec(_Value, frozen=True):
     time_zone: str = "UTC"
     missed: MissedRun = MissedRun.SKIP
     overlap: OverlapPolicy = OverlapPolicy.FORBID
-    timeout_s: Annotated[float | None, Since(3)] = None
+    timeout_s: float | None = None
 
 
 class LogSpec(_Value, frozen=True):
@@ -486,16 +486,16 @@ class ServiceSpec(_Value, frozen=True):
     singleton: SingletonSpec | None = None
     scale: ScaleSpec | None = None
     backup: SavingSpec | None = None
-    network: Annotated[NetworkOptions | None, Since(2)] = None
-    healthcheck: Annotated[Healthcheck | None, Since(2)] = None
-    standby: Annotated[StandbySpec | None, Since(3)] = None
-    postgres: Annotated[PostgresSpec | None, Since(3)] = None
-    failover: Annotated[FailoverSpec | None, Since(4, key="failover")] = None
-    relayed_ports: Annotated[tuple[int, ...], Since(5)] = ()
-    has_append_only_file: Annotated[bool, Since(5)] = False
-    holds_calls: Annotated[bool, Since(6)] = False
-    is_tunnel: Annotated[bool, Since(6)] = False
-    updates: Annotated[UpdateSetting | None, Since(6, key="updates")] = None
+    network: NetworkOptions | None = None
+    healthcheck: Healthcheck | None = None
+    standby: StandbySpec | None = None
+    postgres: PostgresSpec | None = None
+    failover: FailoverSpec | None = None
+    relayed_ports: tuple[int, ...] = ()
+    has_append_only_file: bool = False
+    holds_calls: bool = False
+    is_tunnel: bool = False
+    updates: UpdateSetting | None = None
 
     @property
     def id(self) -> ServiceId:
@@ -580,14 +580,8 @@ def plain_probes(healthcheck: Healthcheck | None) -> dict[str, ProbeSpec]:
     return probes
 
 
-LIFECYCLE_PENDING = (
-    "until every node is upgraded, a failing Compose healthcheck restarts its container, an image's HEALTHCHECK is not "
-    "used, and `restart` has its earlier meaning; deploy again afterward"
-)
-
-
 def without_lifecycle_options(spec: ServiceSpec) -> ServiceSpec:
-    """Return the closest spec that a node on schema 1 can read."""
+    """Return `spec` with probes for its healthcheck, and without the options that stored templates leave out."""
     replace = msgspec.structs.replace
     probes = {name: getattr(spec, name) or probe for name, probe in plain_probes(spec.healthcheck).items()}
     return replace(
@@ -597,14 +591,6 @@ def without_lifecycle_options(spec: ServiceSpec) -> ServiceSpec:
         restart=replace(spec.restart, may_finish=False),
         depends_on=tuple(replace(one, is_required=True, restarts=False) for one in spec.depends_on),
     )
-
-
-def without_wasm_options(spec: ServiceSpec) -> ServiceSpec:
-    """Remove the fields of a Wasm module that schema 1 lacks."""
-    if not isinstance(spec.source, WasmModule):
-        return spec
-    replace = msgspec.structs.replace
-    return replace(spec, source=replace(spec.source, allowed_hosts=(), has_orca_env=True))
 
 
 _NOT_IN_TEMPLATE = (

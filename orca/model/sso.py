@@ -135,11 +135,6 @@ class SsoReply(msgspec.Struct, frozen=True, kw_only=True):
     ended: tuple[SsoCredential, ...] = ()
     remaining: tuple[SsoCredential, ...] = ()
 
-    @property
-    def lists_credentials(self) -> bool:
-        """Whether the node lists credentials and has dry runs. One before 0.5.0 sends no `redirect_uris` either."""
-        return bool(self.redirect_uris)
-
 
 class SignInOptionsReply(msgspec.Struct, frozen=True, kw_only=True):
     """The addresses at which the dashboard offers single sign-on; none while it is off."""

@@ -146,19 +146,3 @@ def needs_exclusive_data(spec: ServiceSpec) -> bool:
 def without_overlap(spec: ServiceSpec) -> ServiceSpec:
     """Return `spec` without the record of an explicit start-first order."""
     return msgspec.structs.replace(spec, deploy=msgspec.structs.replace(spec.deploy, allows_overlap=False))
-
-
-def needs_storage_options(spec: ServiceSpec) -> bool:
-    """Return whether `without_storage_options` would give `spec` other files."""
-    options = [one.options for one in spec.mounts if one.options is not None]
-    is_elsewhere = any(one.is_external or one.driver or one.driver_options for one in options)
-    return is_elsewhere or any(one.content for one in spec.mounts)
-
-
-def without_storage_options(spec: ServiceSpec) -> ServiceSpec:
-    """Return `spec` in a form that a node on schema 1 can read."""
-    mounts = (
-        msgspec.structs.replace(one, shared=False, is_data=True, must_exist=False, content=None, options=None)
-        for one in spec.mounts
-    )
-    return msgspec.structs.replace(without_overlap(spec), mounts=tuple(mounts))

@@ -7,7 +7,6 @@ import msgspec
 from orca.client import NodeReads
 from orca.commands.name_resolution import current_replicas, slot_name
 from orca.errors import OrcaError
-from orca.model.conditions import with_conditions
 from orca.model.ids import display_name
 from orca.model.quorum_view import QuorumRole
 
@@ -38,7 +37,7 @@ class ClusterCache(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
 
 async def fetch_state(reads: NodeReads) -> ClusterCache:
     """Fetch the current state. Raises OrcaError if the node does not respond."""
-    status = with_conditions(await reads.status())
+    status = await reads.status()
     quorum = await reads.quorum()
     members = await reads.nodes()
     try:

@@ -150,6 +150,3 @@ def _disconnect(spec: ServiceSpec) -> Iterator[Fault]:
     if stop_s is not None and spec.is_job:
         message = "a job that is stopped midway would not run again"
         yield Fault("disconnect.stop_after_s", message, "no stop_after for a job")
-
-
-__all__ = ["find_placement_faults", "read_disconnect", "read_mode", "read_placement"]

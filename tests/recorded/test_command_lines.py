@@ -1,4 +1,4 @@
-"""Released command lines still parse, with options before the subcommand and options that it has no use for."""
+"""Released command lines still parse, also with options before the subcommand."""
 
 import shlex
 import subprocess

@@ -54,7 +54,6 @@ class RunProposer:
             self._report(run.id, RUN_OVERDUE, Severity.WARNING, text)
 
     def _report(self, run: ServiceId, figure: str, severity: Severity, text: str) -> None:
-        # Older nodes and clients cannot decode a new kind of event, but they accept a new metric.
         message, now_ms = f"{display_name(run)} {text}", self._clock.wall()
         self._events.append(
             EventKind.FIGURE_EXCEEDED, message, at_ms=now_ms, severity=severity, service=run, figure=figure

@@ -44,7 +44,7 @@ async def read_build_request(call: Call[BuildQuery, NoBody]) -> tuple[ImageBuild
 
 
 def _project(caller: Caller, named: str | None, tag: str) -> ProjectName | None:
-    """Return the project of the build. Older clients do not name it."""
+    """Return the project of the build. The header that names it is optional."""
     if not named:
         return (project_of_name(tag, caller.projects) or caller.projects[0]) if caller.projects else None
     if not SECRET_NAME.fullmatch(named):

@@ -32,7 +32,6 @@ from node.api.streaming_responses import NDJSON, error_line, lines_response
 from node.cluster.endpoints.secrets import check_secrets, forward_to_member
 from node.cluster.secrets import SecretControl
 from node.services.endpoints.build_request import BUILD_MEDIA_TYPES, read_build_request
-from node.services.hidden_settings import HiddenSettings
 from node.services.host_access_policy import check_confined
 from node.services.operations import ServiceOperations
 from node.services.previews.data import RemotePlan
@@ -79,7 +78,6 @@ class DeployEndpoints:
 
     operations: ServiceOperations
     registries: RegistryEndpoints
-    hidden: HiddenSettings
     repository_reader: Callable[[], NodeId | None]
     secrets: SecretControl
 
@@ -108,7 +106,7 @@ class DeployEndpoints:
         """Blobs embedded in a service file are stored before its specs."""
         request, blobs = await _read_specs(call)
         call.subject = ", ".join(display_name(spec.id) for spec in request.specs[:5])
-        request = await self.checked(call, request)
+        await self.check_access(call, request)
         for digest, content in blobs.items():
             if not self.operations.has_blob(digest):
                 await self.operations.put_blob(digest, _Once(content))
@@ -138,7 +136,7 @@ class DeployEndpoints:
     )
     async def plan(self, call: Call[SpecsQuery, NoBody]) -> PlanReply:
         request, _ = await _read_specs(call)
-        request = await self.checked(call, request, is_plan=True)
+        await self.check_access(call, request)
         return await self.operations.plan(
             request,
             deployer=Deployer(deployer_projects(call.caller, request)),
@@ -147,22 +145,21 @@ class DeployEndpoints:
 
     async def deploy_derived(self, call: Call[Any, Any], request: DeployRequest) -> ChangeReply:
         """Deploy specs that this node has derived from stored ones, with the rights of the caller."""
-        request = await self.checked(call, request)
+        await self.check_access(call, request)
         for spec in request.specs:
             for digest in blobs_of(spec):
                 await self.operations.fetch_blob(digest)
         deployer = Deployer(deployer_projects(call.caller, request))
         return await self.operations.deploy(request, by=call.author, deployer=deployer, remote=self._remote(call))
 
-    async def checked(self, call: Call[Any, Any], request: DeployRequest, *, is_plan: bool = False) -> DeployRequest:
-        """Return `request` with its hidden settings, which the caller must be allowed to deploy as well."""
+    async def check_access(self, call: Call[Any, Any], request: DeployRequest) -> None:
+        """Raise OrcaError unless the caller may deploy `request`."""
         caller = call.caller
         source = None if request.copy is None else request.copy.source
         for project in dict.fromkeys(spec.project for spec in request.specs):
             caller.check_deploy(project, source)
-        complete = await self.hidden.restore(call.request, request, is_plan=is_plan)
         if caller.projects:  # what a preview does not get needs no permission
-            confined, entry, _ = await self.operations.prepare(complete)
+            confined, entry, _ = await self.operations.prepare(request)
             # Whoever changes a preview's restrictions or lifetime decides about the source's data.
             if entry is not None:
                 caller.check_project(entry.source)
@@ -171,7 +168,6 @@ class DeployEndpoints:
         check_secrets(caller, request.secrets)
         if others := request.variables.keys() - {spec.project for spec in request.specs}:
             raise InvalidRequestError(f"`variables` names project {min(others)[:80]!r}, which has no spec here")
-        return complete
 
     def _remote(self, call: Call[Any, Any]) -> RemotePlan | None:
         if (far := call.far) is None or (node := self.repository_reader()) is None:

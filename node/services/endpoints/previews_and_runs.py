@@ -56,7 +56,8 @@ class PreviewAndRunEndpoints:
         await self.reader.catch_up()
         clone = await self.cloner.clone(ProjectName(call.path["project"]), call.body)
 
-        request = await self.deploys.checked(call, clone.deploy, is_plan=True)
+        request = clone.deploy
+        await self.deploys.check_access(call, request)
         plan = await self.operations.plan(request, deployer=Deployer(deployer_projects(call.caller, request)))
         if plan.refusal:
             raise ConflictError(plan.refusal)

@@ -11,12 +11,12 @@ from node.core.proposer import Log
 from node.services.endpoints.services import ServiceEndpoints
 from node.services.operations import ServiceOperations
 from node.services.projects.views import project_reply, project_views
-from orca.errors import NotFoundError, QuotaExceededError, UpgradePendingError
+from orca.errors import NotFoundError, QuotaExceededError
 from orca.model.core_api_view import ChangeReply
 from orca.model.ids import ProjectName
 from orca.model.project_view import ActionPlan, ProjectReply, ProjectRollbackRequest, ProjectsReply
 
-_ROLLBACK_ERRORS: Final = (UpgradePendingError, QuotaExceededError, *CHANGE_ERRORS)
+_ROLLBACK_ERRORS: Final = (QuotaExceededError, *CHANGE_ERRORS)
 _route: Final = partial(route, tag="services", variables={"project": "Project name"})
 
 

@@ -74,7 +74,6 @@ class RestoreEndpoints:
                 plan = await RestoreClient(client).plan(project, call.body)
         else:
             plan = await self.operations.plan(project, call.body, call.author)
-        # The text is added here, because the node that reads the repository may be an older one.
         return msgspec.structs.replace(plan, text=restore_plan_text(plan))
 
     @_route(

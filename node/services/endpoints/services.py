@@ -23,7 +23,6 @@ from orca.errors import (
     InvalidRequestError,
     NotFoundError,
     QuotaExceededError,
-    UpgradePendingError,
 )
 from orca.model.conditions import service_condition, with_conditions
 from orca.model.core_api_view import (
@@ -244,7 +243,7 @@ class ServiceEndpoints:
         "/v1/removals",
         Permission(DEPLOYER, Scope.SPECS, action="remove_services"),
         summary="Remove several services, or all services of a project, atomically",
-        errors=(UpgradePendingError, *CHANGE_ERRORS),
+        errors=CHANGE_ERRORS,
     )
     async def remove_together(self, call: Call[NoQuery, RemovalRequest]) -> ChangeReply:
         if call.body.project is not None:

@@ -9,7 +9,6 @@ import msgspec
 import trio
 
 from node.api.caller import Caller
-from node.api.older_clients import for_client
 from node.api.permissions import VIEWER, Permission, Scope
 from node.api.query_param_types import WatchQuery
 from node.api.routing import Call, NoBody, route
@@ -19,7 +18,7 @@ from node.core.observed_state_watch import WatchedObservedTable
 from node.core.open_alerts import AlertSource, with_alerts
 from node.services.queries import ServiceQueries
 from node.workloads.stale_status import seen_by, without_ages
-from orca.http import Request, StreamResponse
+from orca.http import StreamResponse
 from orca.model.conditions import with_conditions
 from orca.model.core_api_view import ServicesReply, ServiceView
 from orca.model.failover_view import FailoverView
@@ -49,11 +48,9 @@ class WatchEndpoints:
     )
     async def watch_services(self, call: Call[WatchQuery, NoBody]) -> StreamResponse:
         """Services that do not exist are omitted from the stream."""
-        return sse_response(partial(self._services, call.request, call.caller, call.query.service))
+        return sse_response(partial(self._services, call.caller, call.query.service))
 
-    async def _services(
-        self, request: Request, caller: Caller, only: tuple[ServiceId, ...]
-    ) -> AsyncGenerator[bytes, None]:
+    async def _services(self, caller: Caller, only: tuple[ServiceId, ...]) -> AsyncGenerator[bytes, None]:
         told: tuple[tuple[ServiceView, ...], tuple[FailoverView, ...]] | None = None
         seen = self.observed.changes
         said_at = trio.current_time()
@@ -67,7 +64,7 @@ class WatchEndpoints:
             shown = without_ages(reply.services), reply.failover
             if shown != told:
                 told = shown
-                yield sse_message("services", for_client(request, with_conditions(reply)))
+                yield sse_message("services", with_conditions(reply))
                 said_at = trio.current_time()
             await trio.sleep(PAUSE_S)
             changed = await wait_or_keep_alive(partial(self._wait_change, seen, alerts_seen), said_at)

@@ -23,7 +23,6 @@ from consensus.state.handlers.git_webhooks import WARNINGS_MAX
 from consensus.state.handlers.results_and_validation import TEXT_MAX
 from consensus.state.records import WebhookRecord
 from consensus.state.releases import services_of
-from consensus.state.schema_gates import SchemaGate
 from node.core.egress import Egress
 from node.core.event_identity import Record
 from node.core.proposer import Proposer
@@ -152,20 +151,19 @@ class WebhookDeployer:
         return RemoteCheckout(self.receiver.git, RemoteAccess(hook.repository, credentials, guard))
 
     async def _settle(self, hook: WebhookRecord, attempt: _Attempt) -> None:
-        """Store the outcome. Older schemas have no fingerprint, so there every request deploys."""
-        state = self.proposer.state
-        has_outcomes = state.schema >= SchemaGate.WEBHOOK_SOURCES
-        if self.current(hook) is None or (attempt.error and not has_outcomes):
+        """Store the outcome."""
+        if self.current(hook) is None:
             return
 
+        state = self.proposer.state
         stamp = self.proposer.stamp(Author(actor=f"webhook:{hook.id}"))
-        settle = SettleWebhook(**stamp, webhook=hook.id, commit=attempt.commit)
-        if has_outcomes:
-            settle = replace(settle, error=attempt.error, warnings=_limited(attempt.warnings))
-            # After a change that overlapped with this deploy, the project is not known to run the commit.
-            subjects = subjects_of(service.spec for service in services_of(state, hook.project))
-            if not attempt.error and not order_conflict(state, attempt.ticket, subjects):
-                settle = replace(settle, fingerprint=fingerprint(state, hook.project))
+        settle = SettleWebhook(
+            **stamp, webhook=hook.id, commit=attempt.commit, error=attempt.error, warnings=_limited(attempt.warnings)
+        )
+        # After a change that overlapped with this deploy, the project is not known to run the commit.
+        subjects = subjects_of(service.spec for service in services_of(state, hook.project))
+        if not attempt.error and not order_conflict(state, attempt.ticket, subjects):
+            settle = replace(settle, fingerprint=fingerprint(state, hook.project))
         try:
             await self.proposer.commit(settle)
         except OrcaError as error:

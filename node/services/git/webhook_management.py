@@ -9,12 +9,10 @@ from consensus.state.commands import CreateWebhook, RemoveWebhook
 from consensus.state.commands.credentials import EnableWebhook
 from consensus.state.own_secrets import is_own_name, own_secret_message, stored_id
 from consensus.state.records import WebhookRecord
-from consensus.state.schema import explain_lag
-from consensus.state.schema_gates import SchemaGate
 from node.core.proposer import Proposer
 from node.core.state_freshness import StateReader
 from node.services.git.fetch_and_deploy import check_source
-from orca.errors import ConflictError, ForbiddenError, InvalidRequestError, NotFoundError, UpgradePendingError
+from orca.errors import ConflictError, ForbiddenError, InvalidRequestError, NotFoundError
 from orca.model.ids import ProjectName, RequestId, SecretId, WebhookId
 from orca.model.roles_and_ca_states import Author
 from orca.model.secrets import find_secret
@@ -67,11 +65,6 @@ class WebhookService:
             raise InvalidRequestError(f"invalid poll interval: must be from {POLL_S_MIN} seconds to one day")
         if request.domain or not request.poll_s:
             self.check_domain(request.domain, sees)
-        lag = explain_lag(self._proposer.state, SchemaGate.WEBHOOK_SOURCES)
-        if lag and (request.directory or request.poll_s):
-            raise UpgradePendingError(f"a webhook can poll or name a directory only once every node is upgraded; {lag}")
-        if request.rehearse and (lag := explain_lag(self._proposer.state, SchemaGate.UPDATES)):
-            raise UpgradePendingError(f"a webhook can rehearse only once every node is upgraded; {lag}")
 
     def check_domain(self, domain: str, sees: CanAccess) -> None:
         """Raise InvalidRequestError unless one of the caller's projects serves `domain`."""

@@ -12,8 +12,6 @@ from consensus.state.preview_records import PreviewRecord
 from consensus.state.preview_specs import confined
 from consensus.state.records import ServiceRecord
 from consensus.state.releases import services_of
-from consensus.state.schema import explain_lag
-from consensus.state.schema_gates import SchemaGate
 from consensus.state.volume_groups import is_inside
 from orca.errors import ConflictError, InvalidRequestError, NotFoundError
 from orca.model.connectivity import definition_of, network_of, options_of
@@ -126,9 +124,6 @@ def _checked_entry(
     if reason := preview_conflict(state, entry):
         raise ConflictError(reason, hint="nothing was changed")
     check_budget(preview_after(state, entry), entry)
-    if asked.budget_bytes is not None and state.schema < SchemaGate.PREVIEW_BUDGETS:
-        lag = explain_lag(state, SchemaGate.PREVIEW_BUDGETS) or "wait for the leader to upgrade the schema"
-        raise ConflictError(f"--budget works only once every node is upgraded; {lag}", hint="nothing was changed")
     if is_new and not services_of(state, source):
         raise NotFoundError(f"there is no project {source[:80]!r} to copy", hint="see `orca ls`")
     return entry

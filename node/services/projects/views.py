@@ -9,7 +9,6 @@ from consensus.state.preview_names import SEPARATOR, preview_name_problem
 from consensus.state.preview_queries import has_failed, is_in_use
 from consensus.state.records import RevisionRecord
 from consensus.state.releases import release_number, services_of
-from consensus.state.schema_gates import SchemaGate
 from node.services.cron.views import schedule_views
 from node.services.previews.status import preview_views
 from node.services.views import workload_name
@@ -103,8 +102,6 @@ def _preview_obstacle(state: ClusterState, source: ProjectName, free_name: str) 
         return "this preview did not get its data"
     if free_name:
         return ""
-    if state.schema < SchemaGate.TEAM_PREVIEWS:
-        return "requires access to an unused project name until every node is upgraded"
     return "requires access to an unused project name"
 
 

@@ -11,11 +11,9 @@ from consensus.state.commands.restores import CancelRestore, ForgetReplacedData,
 from consensus.state.former_services import former_revisions
 from consensus.state.records import RevisionRecord
 from consensus.state.releases import services_of
-from consensus.state.schema_gates import SchemaGate
 from consensus.state.undone_releases import UndoneReleases
 from node.app_data.history.rpc import ListSnapshots
 from node.app_data.restores.sources import SNAPSHOTS, SourceFinder
-from node.cluster.replication.wait_for_schema import wait_for_schema
 from node.core.plan_digests import check_plan
 from node.core.proposer import Proposer
 from node.services.restores.planner import RestorePlanner
@@ -23,7 +21,7 @@ from node.services.restores.prerequisites import Prerequisites
 from node.services.restores.release_choice import Goals
 from node.services.restores.undone_warnings import risky_rollbacks
 from node.services.restores.views import restore_points, restore_reply
-from orca.errors import InvalidRequestError, NotFoundError, UpgradePendingError
+from orca.errors import InvalidRequestError, NotFoundError
 from orca.model.ids import ProjectName, RequestId
 from orca.model.restore import CancelRequest, RestorePlan, RestoreReply, RestoreRequest
 from orca.model.roles_and_ca_states import Author
@@ -81,18 +79,19 @@ class RestoreOperations:
 
         stamp = self.proposer.stamp(by, request.request_id)
         command = RestoreProject(
-            **stamp, project=project, sources=plan.sources, goals=goals, release=plan.present_release
+            **stamp,
+            project=project,
+            sources=plan.sources,
+            goals=goals,
+            release=plan.present_release,
+            only_volume=plan.volume,
+            is_undo=request.is_undo,
         )
-        if self.proposer.state.schema >= SchemaGate.VOLUME_RESTORES:
-            command = replace(command, only_volume=plan.volume)
-        if self.proposer.state.schema >= SchemaGate.DATA_SUBJECTS:
-            command = replace(command, is_undo=request.is_undo)
         await self.proposer.commit(command)
         return await self.show(project)
 
     async def cancel(self, project: ProjectName, request: CancelRequest, by: Author) -> RestoreReply:
         """End the running restore with the data from before it."""
-        await self._check_upgraded()
         stamp = self.proposer.stamp(by, request.request_id)
         await self.proposer.commit(CancelRestore(**stamp, project=project, gives_up=request.gives_up))
         return await self.show(project)
@@ -101,20 +100,9 @@ class RestoreOperations:
         self, project: ProjectName, request_id: RequestId | None, by: Author, *, with_history: bool = False
     ) -> RestoreReply:
         """Give up the data that restores have replaced, and `with_history` the snapshots of a removed project."""
-        await self._check_upgraded()
-        # Under an earlier schema, the history ends with the last volume by itself.
-        if not with_history or self.proposer.state.schema >= SchemaGate.HISTORY_AFTER_REMOVAL:
-            stamp = self.proposer.stamp(by, request_id)
-            await self.proposer.commit(ForgetReplacedData(**stamp, project=project, with_history=with_history))
+        stamp = self.proposer.stamp(by, request_id)
+        await self.proposer.commit(ForgetReplacedData(**stamp, project=project, with_history=with_history))
         return restore_reply(self.proposer.state, project, self.proposer.clock.wall())
-
-    async def _check_upgraded(self) -> None:
-        lag = await wait_for_schema(self.replica, RestoreProject.since)
-        if lag:
-            raise UpgradePendingError(
-                f"a whole project can be restored when every node is upgraded; {lag}",
-                hint="restore its volumes with `orca backup restore --volume`",
-            )
 
     async def _checked_plan(
         self, project: ProjectName, request: RestoreRequest, by: Author
@@ -126,7 +114,6 @@ class RestoreOperations:
         if request.backup and request.source == SNAPSHOTS:
             raise InvalidRequestError("a backup is in the repository; remove `--from snapshots`")
 
-        await self._check_upgraded()
         await self.replica.read_barrier()
         _require_project(self.proposer.state, project)
         planner = RestorePlanner(self.sources, project, request)

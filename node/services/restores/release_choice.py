@@ -10,7 +10,6 @@ from consensus.state.former_services import find_revision, former_revisions, for
 from consensus.state.records import RevisionRecord, ServiceRecord
 from consensus.state.releases import release_number, services_of
 from consensus.state.restore_records import FormerService, ReplacedData, ServiceGoal
-from consensus.state.schema_gates import SchemaGate
 from consensus.state.secret_pins import pins_of, replica_pins
 from consensus.state.volume_writers import added_writers
 from orca.errors import ConflictError, NotFoundError
@@ -32,8 +31,7 @@ class ReleaseHistory:
         self._project = project
         self._services = {record.id: record for record in services_of(state, project)}
         self._former = former_services_of(state, project)
-        self._knows_former_services = state.schema >= SchemaGate.FORMER_SERVICES
-        self._returns_secrets = self._knows_former_services and not keeps_secrets
+        self._returns_secrets = not keeps_secrets
         self.revisions = former_revisions(state, project)
         for record in self._services.values():
             self.revisions += record.revisions
@@ -132,7 +130,7 @@ class ReleaseHistory:
             revision = _revision_at(service.revisions, at_ms)
             if revision is not None:
                 ran[service.id] = revision
-        if not self._knows_former_services or (self._services and not ran):
+        if self._services and not ran:
             return ran
 
         # During a project's first rollout there is no earlier code, so even an unfinished revision counts.
@@ -191,8 +189,6 @@ class ReleaseHistory:
 
         If they were only stopped, `orca start` would put two servers on the same files.
         """
-        if not self._knows_former_services:
-            return goals
         returning = []
         for service, goal in goals.items():
             kept = find_revision(self._state, service, goal.revision)

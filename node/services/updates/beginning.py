@@ -14,7 +14,6 @@ from consensus.state.handlers.updates import deploy_release
 from consensus.state.preview_names import SEPARATOR
 from consensus.state.records import ServiceRecord
 from consensus.state.releases import services_of
-from consensus.state.schema_gates import SchemaGate
 from node.core.proposer import raise_if_rejected
 from node.services.updates.obstacles import data_of, disturbance, lasting_obstacles, layout_obstacles
 from orca.errors import ConflictError, InvalidRequestError
@@ -90,7 +89,6 @@ def begin_command(
     digests = {spec.id: pin_of(spec).digest for spec in specs}
     label = "".join(filter(str.isalnum, nonce.lower()))[-6:]
     has_data = bool(data_of([record.spec for record in (*before, *after)]))
-    may_suspend = has_data and state.schema >= SchemaGate.UPDATE_CONTROLS
     return BeginUpdate(
         request_id=release.request_id,
         at_ms=release.at_ms,
@@ -107,8 +105,8 @@ def begin_command(
         exempt=(*setting.exempt, *asked.exempt),
         budget_bytes=(asked.budget_bytes or setting.budget_bytes) if has_data else None,
         allows_outgoing=asked.allows_outgoing or setting.allows_outgoing,
-        unchanged=_unchanged(before, after) if may_suspend else (),
-        control=ControlStage.SURVEYING if may_suspend and project in state.failover else None,
+        unchanged=_unchanged(before, after) if has_data else (),
+        control=ControlStage.SURVEYING if has_data and project in state.failover else None,
     )
 
 

@@ -14,7 +14,6 @@ from consensus.driver import ReplicaDriver
 from consensus.state.cluster import ClusterState
 from consensus.state.commands.updates import ControlStage, ReportUpdate
 from consensus.state.releases import services_of
-from consensus.state.schema_gates import SchemaGate
 from consensus.state.update_queries import running_updates
 from consensus.state.update_records import UpdateRecord
 from node.core.proposer import Proposer
@@ -288,7 +287,7 @@ class UpdateDriver:
 
     async def _require_progress(self, update: UpdateRecord, problem: str) -> None:
         """Raise _Stalled if the preview has `problem`, and has been idle for long. Other updates may be waiting."""
-        if update.phase not in _IN_PREVIEW or self.replica.state.schema < SchemaGate.UPDATE_CONTROLS:
+        if update.phase not in _IN_PREVIEW:
             return
         if self._activity is None or self._activity.stage != (update.id, update.phase, update.control):
             self._activity = Activity(update, trio.current_time())

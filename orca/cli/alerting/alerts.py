@@ -30,7 +30,6 @@ alerts_command = CommandGroup(
     "alerts",
     default="ls",
     fallback="show",
-    ignored=("--all", "-a"),
     more="ALERT is an alert ID or its subject. `orca alerts ALERT` is short for `orca alerts show ALERT`.",
 )
 

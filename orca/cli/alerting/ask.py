@@ -1,7 +1,6 @@
 """`orca ask`: answers to plain-English questions about the cluster."""
 
 import time
-from contextlib import suppress
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Final
 
@@ -11,7 +10,6 @@ from orca.cli.parser_and_dispatch import Session, argument, subcommand
 if TYPE_CHECKING:
     from orca.cli.conversation import Conversation
     from orca.cli.output.console import Console
-    from orca.client.reads import NodeReads
     from orca.model.ask_view import AnswerReply, Citation
 
 EXIT_UNKNOWN: Final = 3
@@ -43,7 +41,8 @@ async def ask(session: Session, question: str) -> int:
     """Print the answer to `question` and return the exit code."""
     conversation = CONVERSATION.get()
     earlier = () if conversation is None else conversation.questions
-    reply = await _answer(session.reads(timeout_s=_TIMEOUT_S), question, earlier)
+    reads = session.reads(timeout_s=_TIMEOUT_S)
+    reply = await reads.ask(question, earlier, utc_offset_s=time.localtime().tm_gmtoff)
     if conversation is not None:
         conversation.add(question, reply.about)
     if session.console.as_json:
@@ -51,19 +50,6 @@ async def ask(session: Session, question: str) -> int:
     else:
         show_answer(reply, session.console)
     return EXIT_UNKNOWN if reply.reason or not reply.statements else 0
-
-
-async def _answer(reads: "NodeReads", question: str, earlier: tuple[str, ...]) -> "AnswerReply":
-    """Ask with as much context as the node accepts. Older nodes take no time zone, or no earlier questions either."""
-    from orca.errors import InvalidRequestError
-
-    if utc_offset_s := time.localtime().tm_gmtoff:
-        with suppress(InvalidRequestError):
-            return await reads.ask(question, earlier, utc_offset_s=utc_offset_s)
-    if earlier:
-        with suppress(InvalidRequestError):
-            return await reads.ask(question, earlier)
-    return await reads.ask(question)
 
 
 def show_answer(reply: "AnswerReply", console: "Console") -> None:

@@ -22,7 +22,6 @@ _CONFIG: Final = option(
 model_command = CommandGroup(
     "model",
     default="ls",
-    ignored=("--share", "--local"),
     more=(
         "The model is optional. It writes summaries of alerts and interprets questions "
         "for `orca ask`. Nothing is downloaded automatically.\n\nFrom their next request on, nodes use the latest "

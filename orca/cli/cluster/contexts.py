@@ -12,7 +12,6 @@ if TYPE_CHECKING:
 context_command = CommandGroup(
     "context",
     default="ls",
-    ignored=("--force", "-f"),
     more=(
         "--context and $ORCA_CONTEXT select a context for one command. --node and $ORCA_NODE bypass contexts. Tokens "
         "are stored in ~/.config/orca/contexts.json, readable only by you."

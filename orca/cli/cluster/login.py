@@ -138,7 +138,7 @@ def _save_token(session: Session, expected: "SavedContext", token: str) -> None:
 async def _begin(saved: "SavedContext", ca_file: str) -> "tuple[NodeAddress, AuthorizationReply]":
     """Begin on the first node that can. The context's own search for a node needs a valid token."""
     from orca.client import Credentials, open_client, parse_address
-    from orca.errors import NodeUnreachableError, NotAvailableError, OrcaError, PeerProtocolError, UnauthorizedError
+    from orca.errors import NodeUnreachableError, NotAvailableError, OrcaError, PeerProtocolError
     from orca.model.sso import CLI_REDIRECT_URI
 
     errors: list[OrcaError] = []
@@ -149,8 +149,6 @@ async def _begin(saved: "SavedContext", ca_file: str) -> "tuple[NodeAddress, Aut
                 authorization = await client.about_sso.begin(CLI_REDIRECT_URI)
         except (NodeUnreachableError, NotAvailableError) as error:
             errors.append(error)
-        except UnauthorizedError:  # the response of an earlier release to an unknown path
-            errors.append(NotAvailableError(f"the release on {node} has no single sign-on", hint="use an API token"))
         else:
             if not authorization.url.startswith(("https://", "http://")):  # other schemes start local programs
                 raise PeerProtocolError(f"{node} sent a link that is not a web address")

@@ -209,7 +209,7 @@ def format_span(milliseconds: int) -> str:
     return format_duration(milliseconds / 1000 if milliseconds < 1000 else round(milliseconds / 1000))
 
 
-gossip_command = CommandGroup("gossip", default="status", ignored=("--key-file", "--allow-absent"))
+gossip_command = CommandGroup("gossip", default="status")
 
 
 @gossip_command.subcommand("status", examples=["orca gossip status"])

@@ -220,7 +220,6 @@ async def drain_command(
     """Move a node's replicas to other nodes."""
     import math
 
-    import msgspec
     import trio
 
     from orca.cli.cluster.nodes_and_gossip import warn_of_stopped_writes
@@ -229,7 +228,7 @@ async def drain_command(
     async with session.client() as client:
         await _warn_of_unreplicated_data(client, name, session.console)
         await warn_of_stopped_writes(client, name, session.console)
-        request = DrainRequest(reason=reason, deadline_s=deadline_s, with_volumes=with_volumes or msgspec.UNSET)
+        request = DrainRequest(reason=reason, deadline_s=deadline_s, with_volumes=with_volumes)
         reply = await client.care_for(name, "drain", request)
         if not is_detached:
             told: tuple[str, ...] = ()

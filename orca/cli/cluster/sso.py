@@ -219,11 +219,9 @@ async def _change(
             return plan
 
         if can_ask(console) and not is_confirmed:
-            plan = await calls.show()
-            if plan.lists_credentials:
-                plan = await send(calls, is_dry_run=True)
+            plan = await send(calls, is_dry_run=True)
             show_effects(plan, console, own_token, is_done=False)
-            if question or plan.ended or not plan.lists_credentials:
+            if question or plan.ended:
                 await confirm_in_thread(console, question or "Go on?")
 
         reply = await send(calls)

@@ -20,7 +20,6 @@ _DATA_DIR: Final = option("--data-dir", metavar="DIR", help="Select the unit wit
 system_command = CommandGroup(
     "system",
     default="status",
-    has_usage_errors=True,
     more="--unit, --data-dir or $ORCA_DATA_DIR selects one of several units.",
 )
 

@@ -124,13 +124,7 @@ async def _revoke(session: Session, text: str) -> None:
     else:
         console.line(said, "green")
     for one in webhooks:
-        if not one.is_disabled:
-            console.problem(
-                f"warning: its webhook {one.id} stays active, because some nodes run an older release; "
-                f"remove it with `orca webhook rm {one.id}`",
-                "yellow",
-            )
-        elif not console.as_json:
+        if not console.as_json:
             console.line(f"disabled webhook {one.id}, which deployed {one.branch} of {one.repository} to {one.project}")
 
 
@@ -234,7 +228,6 @@ _PEM: Final = option(
 ca_command = CommandGroup(
     "ca",
     default="show",
-    has_usage_errors=True,
     more="Ingress certificates are signed by a separate CA that grants no cluster access.",
 )
 

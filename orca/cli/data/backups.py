@@ -339,7 +339,7 @@ async def _restore_volume(session: Session, file: str, volume: str = "", *, flag
             )
 
     try:
-        reply = await restore(None)  # older nodes reject `create`
+        reply = await restore(None)  # an existing volume is restored where it is
     except NotFoundError:
         if f"{project}/{name}" != about.volume:  # the name may be mistyped
             raise

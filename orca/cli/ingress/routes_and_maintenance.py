@@ -33,7 +33,7 @@ async def routes_command(session: Session, names: tuple[str, ...]) -> None:
 
 _SERVICES = argument("names", nargs=-1, required=True, metavar="SERVICE...", shell_complete=complete_service)
 
-maintenance_command = CommandGroup("maintenance", has_usage_errors=True)
+maintenance_command = CommandGroup("maintenance")
 
 
 @maintenance_command.subcommand(

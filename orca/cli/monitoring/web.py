@@ -48,14 +48,8 @@ async def web_command(session: Session, no_open: bool, direct: bool, port: int) 
 
 async def _show_link(session: Session, client: "NodeClient", base_url: str, *, opens: bool) -> None:
     from orca.cli.browser import open_in_browser
-    from orca.errors import NotAvailableError, NotFoundError
 
-    try:
-        login = await client.create_login_code()
-    except NotFoundError as error:
-        raise NotAvailableError(
-            "this node's version has no dashboard", hint="upgrade it, or choose another node with --node"
-        ) from error
+    login = await client.create_login_code()
     console = session.console
     url = f"{base_url}/ui#/login?code={login.code}"  # browsers do not send the fragment to servers or proxies
     if console.as_json:

@@ -9,7 +9,7 @@ from orca.model.conditions import failover_remarks
 from orca.model.core_api_view import ServiceView
 from orca.model.failover import DEFAULT_SNAPSHOT_EVERY_S
 from orca.model.failover_view import FailoverState, FailoverView
-from orca.model.protection import Protection, ProtectionLevel
+from orca.model.protection import ProtectionLevel
 from orca.model.units import format_bytes, format_duration
 from orca.model.wording import Tone
 from orca.project_texts import lag_text
@@ -38,7 +38,7 @@ def summary_line(view: FailoverView, now_ms: int) -> str:
         return clean(f"{view.project}: failover has no volumes to protect")
     standbys = standbys_text(view, now_ms)
     parts = (
-        f"failover {_protection(view).label if view.state.is_settled else view.state.value}",
+        f"failover {view.protection.label if view.protection and view.state.is_settled else view.state.value}",
         view.owner_name and f"owner {view.owner_name}",
         standbys and f"standby{'s' * (len(view.standbys) > 1)} {standbys}",
         *(f"{name} is a witness" for name in view.witness_names),
@@ -46,13 +46,6 @@ def summary_line(view: FailoverView, now_ms: int) -> str:
         *_snapshot_notes(view),
     )
     return clean(f"{view.project}: {'; '.join(filter(None, parts))}")
-
-
-def _protection(view: FailoverView) -> Protection:
-    """Return the node's verdict. A node of 0.3.0 has none, and reports only the state of the replication."""
-    if view.protection is not None:
-        return view.protection
-    return Protection(level=ProtectionLevel(view.state.value) if view.state.is_settled else ProtectionLevel.UNPROTECTED)
 
 
 def _snapshot_notes(view: FailoverView) -> list[str]:
@@ -94,7 +87,8 @@ def stray_data_warnings(
 def show_protection(views: Iterable[FailoverView], console: "Console") -> None:
     """Say at the end of a deploy whether each project is protected."""
     for view in views:
-        needs_nothing = view.state in _NEEDS_NOTHING and not _protection(view).gaps
+        has_gaps = view.protection is not None and view.protection.gaps
+        needs_nothing = view.state in _NEEDS_NOTHING and not has_gaps
         console.line(_protection_line(view), "green" if needs_nothing else "yellow")
 
 
@@ -103,8 +97,8 @@ def _protection_line(view: FailoverView) -> str:
         return _history_line(view)
     if view.state is FailoverState.UNNEEDED:
         return clean(f"{view.project} has no volumes that need failover")
-    protection = _protection(view)
-    if protection.level is ProtectionLevel.UNPROTECTED:
+    protection = view.protection
+    if protection is None or protection.level is ProtectionLevel.UNPROTECTED:
         yet = " yet" if view.state is FailoverState.PREPARING else ""
         return clean(f"{view.project} is not protected{yet}" + (f": {view.change}" if view.change else ""))
     standbys = " or ".join(one.node_name for one in view.standbys if one.is_synchronous)

@@ -56,9 +56,6 @@ def show_sso(reply: SsoReply, console: Console) -> None:
 
 def show_effects(reply: SsoReply, console: Console, own_token: str, *, is_done: bool) -> None:
     """Warn of the access that a change ends or has ended, and of that which it leaves."""
-    if not reply.lists_credentials:
-        console.warning("this node's release cannot say whose access ends; see `orca token ls` and `orca webhook ls`")
-
     sessions = [credential for credential in reply.ended if credential.kind is CredentialKind.SESSION]
     if sessions:
         users = ", ".join(sorted({session.user for session in sessions}))

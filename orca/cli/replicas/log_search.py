@@ -9,7 +9,7 @@ from orca.client import NodeClient
 from orca.commands.ambiguous_names import narrow
 from orca.commands.logs import read_logs
 from orca.commands.name_resolution import OneReplica, is_id_prefix, named_project, resolve_target, split_slot
-from orca.errors import AmbiguousNameError, InvalidRequestError, NotAvailableError, NotFoundError, OrcaError
+from orca.errors import AmbiguousNameError, InvalidRequestError, NotFoundError, OrcaError
 from orca.model.allocation import DesiredStatus
 from orca.model.core_api_view import LogRecord, ServiceView
 from orca.model.ids import DEFAULT_PROJECT, AllocationId, ProjectName, ServiceId, split_service_id
@@ -59,19 +59,8 @@ class LogRequest:
     async def read(self, client: NodeClient, show: Callable[[LogRecord], None]) -> None:
         """Pass the lines and notices to `show`. Raises NotFoundError or AmbiguousNameError."""
         if self.is_search:
-            try:
-                await self._search(client, show)
-                return
-            except InvalidRequestError as error:
-                if not error.message.startswith("unknown query parameter"):
-                    raise
-            older = f"{client.address} runs an older version of Orca, which has no log archive"
-            if self.grep is not None or self.until_ms is not None:
-                raise NotAvailableError(older, hint="upgrade it, or select another node with --node")
-            text, nothing = f"logs may be incomplete: {older}; upgrade it", AllocationId("")
-            show(
-                LogRecord(service=ServiceId(""), allocation=nothing, slot=0, at_ms=WallMs(0), stream="orca", text=text)
-            )
+            await self._search(client, show)
+            return
         read = partial(read_logs, follow=self.follow, tail=self.tail, since_ms=self.since_ms)
         try:
             await read(client, self.name, show, is_previous=self.is_previous)

@@ -11,9 +11,7 @@ from orca.cli.replicas.exec import STREAM_OPTIONS, parse_env_options
 if TYPE_CHECKING:
     from orca.cli.output.console import Console
     from orca.client import NodeClient
-    from orca.commands.progress import Progress
     from orca.commands.run_one_off import RunOptions
-    from orca.model.core_api_view import LogRecord
     from orca.model.spec import ServiceSpec
 
 
@@ -49,9 +47,8 @@ async def run_command(
     **values: Any,
 ) -> int:
     """Run a one-off command."""
-    from orca.commands.attached_run import nodes_without_attach
     from orca.commands.run_one_off import make_run
-    from orca.errors import InvalidRequestError, UpgradePendingError
+    from orca.errors import InvalidRequestError
     from orca.model.ids import display_name
 
     if command and command[0] == "--":  # the parser keeps it after the first argument
@@ -64,17 +61,8 @@ async def run_command(
         if is_detached:
             await _run_detached(console, client, spec)
             return 0
-        older = ", ".join(await nodes_without_attach(client))
-        if older and (is_interactive or wants_tty):
-            raise UpgradePendingError(
-                f"a run has no input and no TTY until every node is upgraded; an older release runs on {older}",
-                hint="finish the upgrade, or use `orca exec`",
-            )
         console.interrupt_note = f"{display_name(spec.id)} was stopped and removed."
-        if older:
-            code = await _run_logged(console, client, spec, older)
-        else:
-            code = await _run_attached(console, client, spec, is_interactive=is_interactive, wants_tty=wants_tty)
+        code = await _run_attached(console, client, spec, is_interactive=is_interactive, wants_tty=wants_tty)
         console.interrupt_note = ""
     return code
 
@@ -132,50 +120,6 @@ async def _run_attached(
             code = await run_attached(client, spec, options, terminal, view, on_start)
     if isinstance(terminal, RecordingTerminal):
         terminal.end(code)
-    return code
-
-
-async def _run_logged(console: "Console", client: "NodeClient", spec: "ServiceSpec", older_nodes: str) -> int:
-    """Print the run's log, which is all that an older node offers."""
-    import sys
-
-    from orca.cli.output.progress import ProgressView
-    from orca.cli.piped_input import warn_of_unread_input
-    from orca.commands.exec import ExecRecord
-    from orca.commands.run_one_off import run_to_completion
-
-    warn_of_unread_input(console, "pass -i once every node is upgraded", may_come_later=True)
-    is_redirected = not sys.stdout.isatty()
-    if is_redirected:
-        console.warning(
-            f"an older release runs on {older_nodes}, so the output is read from a log, which may change line endings"
-        )
-    view = ProgressView(console)
-    has_output = False
-
-    def report(news: "Progress") -> None:
-        if not has_output:
-            view(news)
-
-    def show(record: "LogRecord") -> None:
-        nonlocal has_output
-        if not has_output:
-            has_output = True
-            view.finish()
-        if console.as_json:
-            console.data(ExecRecord(stream=record.stream, text=record.text + "\n"), is_streamed=True)
-            return
-        out = console.out if record.stream == "stdout" else sys.stderr
-        out.write(record.text + "\n")
-        out.flush()
-
-    try:
-        outcome = await run_to_completion(client, spec, show, report, is_verified=is_redirected)
-    finally:
-        view.finish()
-    code = outcome.exit_code or 0
-    if console.as_json:
-        console.data(ExecRecord(exit_code=code), is_streamed=True)
     return code
 
 

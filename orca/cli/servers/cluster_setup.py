@@ -29,6 +29,7 @@ from orca.model.member_view import MemberState
 from orca.model.node import NodeAvailability
 from orca.model.placement_and_drain_view import NodeCareReply
 from orca.model.quorum_view import QuorumReply
+from orca.release import check_node_release
 from orca.version import VERSION
 
 _ADMIN_GROUP: Final = "orca"
@@ -64,6 +65,7 @@ class ClusterSetup:
         self._named = [host for host in hosts if host in named]
         self._new = [host for host in self._named if not states[host.label].is_running]
         if self._new and first.is_running and first.version != VERSION:
+            check_node_release(self._first.label, first.version)
             raise ConflictError(
                 f"{self._first.label} runs Orca {first.version}, but this is {VERSION}",
                 hint="use the cluster's version, or run `orca upgrade` first",

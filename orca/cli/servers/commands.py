@@ -221,7 +221,7 @@ def upgrade_nodes(session: Session, texts: Sequence[str], timeout_s: float, *, i
     console, cluster, destinations = session.console, "", [parse_destination(text) for text in texts]
     if not destinations:
         hint = "name the host of every node: orca upgrade USER@HOST..."
-        # An upgrade of their systems may have stranded all nodes at once.
+        # All nodes may be down: stopped for this upgrade, or stranded by an upgrade of their systems.
         cluster, destinations = ssh_members(session, hint, may_be_down=True)
     release = pack_release()
     with ExitStack() as stack:

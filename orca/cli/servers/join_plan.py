@@ -74,6 +74,11 @@ def node_names(
 
 
 def _stopped(host: str, state: NodeState) -> ConflictError:
+    if state.has_unit and not (state.cluster or state.is_stranded):
+        return ConflictError(
+            f"orca.service is installed on {host}, but its node is not running",
+            hint="start it with `systemctl start orca`, or remove it with `orca system uninstall`",
+        )
     return ConflictError(
         f"{host} has the data of a node that is not running, in {state.data_dir}",
         hint="start that node, or name the other hosts of its cluster too; to start afresh, move the directory away",

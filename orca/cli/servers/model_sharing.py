@@ -15,6 +15,7 @@ from orca.cli.servers.remote import models
 from orca.cli.servers.remote.daemon import NodeState
 from orca.errors import ConflictError, InvalidRequestError, OrcaError
 from orca.model.units import format_bytes
+from orca.release import check_node_release
 from orca.weights.download import default_source, describe_download, named_source
 from orca.weights.memory import allowed_bytes
 
@@ -63,6 +64,8 @@ def _describe_servers(
     hosts: Sequence[Connection], states: Mapping[str, NodeState], release: Release
 ) -> dict[Connection, models.ModelHost]:
     servers = [host for host in hosts if not states[host.label].is_witness]
+    for host in servers:
+        check_node_release(host.label, states[host.label].version)
     found = on_each(servers, lambda host: host.call(models.describe))
     for host in servers:
         # A node unpacks only the engine that its own release names.

@@ -1,17 +1,15 @@
 """Decide whether a cluster can spare a host for a reboot, and whether that host is back. Never blocks."""
 
 from collections.abc import Collection, Mapping
-from typing import Final
 
 from orca.cli.servers.remote.daemon import NodeState
-from orca.cli.servers.upgrade_plan import DOWN_HINT, version_numbers
+from orca.cli.servers.upgrade_plan import DOWN_HINT
 from orca.errors import ConflictError, NotAvailableError
 from orca.model.core_api_view import StatusReply
 from orca.model.node import NodeAvailability, NodeFacts
 from orca.model.node_loss_view import LossTopic, NodeLoss
 from orca.model.postgres import PostgresRole
-
-_FIRST_RELEASE_WITH_HANDOVER: Final = "0.3.0"
+from orca.release import check_node_release
 
 
 def check_rebootable(states: Mapping[str, NodeState]) -> None:
@@ -22,11 +20,7 @@ def check_rebootable(states: Mapping[str, NodeState]) -> None:
             raise NotAvailableError(f"no node is running on {host}", hint=DOWN_HINT)
         if state.cluster != states[first].cluster:
             raise ConflictError(f"{first} and {host} belong to different clusters", hint="reboot one at a time")
-        if version_numbers(state.version) < version_numbers(_FIRST_RELEASE_WITH_HANDOVER):
-            raise ConflictError(
-                f"{host} runs Orca {state.version}, which hands nothing over at a shutdown",
-                hint="run `orca upgrade` first",
-            )
+        check_node_release(host, state.version)
         if not state.unit:
             raise ConflictError(
                 f"the node on {host} does not run as root in a system unit, so it may not return after a reboot",

@@ -12,12 +12,18 @@ from orca.cli.servers.reboot_plan import second_copy_risk
 from orca.cli.servers.release_delivery import deliver_release
 from orca.cli.servers.remote import programs, releases, trial
 from orca.cli.servers.remote.daemon import UNIT_FILE, NodeState
-from orca.cli.servers.upgrade_plan import check_hosts, check_members, check_revival, quorum_risk, service_regression
+from orca.cli.servers.upgrade_plan import (
+    check_hosts,
+    check_members,
+    check_revival,
+    hosts_to_revive,
+    quorum_risk,
+    service_regression,
+)
 from orca.cli.systemd.needrestart import exemption_path, exemption_text
 from orca.cli.systemd.unit_file import DROP_IN_NAME, SYSTEM_SLICE_DROP_IN, SYSTEM_UNIT_DROP_IN
-from orca.errors import ConflictError, InvalidRequestError, NotAvailableError
+from orca.errors import InvalidRequestError, NotAvailableError
 from orca.model.core_api_view import StatusReply
-from orca.model.node import NodeAvailability
 from orca.model.quorum_view import QuorumReply
 from orca.version import VERSION
 
@@ -30,38 +36,45 @@ def upgrade_cluster(
     """Upgrade the nodes that do not run `release` yet, and return their names. Raises OrcaError."""
     for host in hosts:
         check_platform(host.label, host.survey)
-    revived = _revive_stranded(console, hosts, release, timeout_s, is_confirmed=is_confirmed)
+    revived = _revive_stopped(console, hosts, release, timeout_s, is_confirmed=is_confirmed)
     upgraded = _upgrade_running(console, hosts, release, timeout_s, is_confirmed=is_confirmed)
     # An old gate may have ended since the last upgrade, so this also runs when there was nothing to do.
     on_each(hosts, lambda host: host.call(releases.remove_unused, release.name))
     return [*revived, *upgraded]
 
 
-def _revive_stranded(
+def _revive_stopped(
     console: Console, hosts: Sequence[Connection], release: Release, timeout_s: float, *, is_confirmed: bool
 ) -> list[str]:
-    """Start the nodes that are down because their release no longer loads, and return their names."""
+    """Start the nodes that are down and whose release is too old or no longer loads. Return their names."""
     states = on_each(hosts, read_state)
-    stranded = [host for host in hosts if states[host.label].is_stranded]
-    if not stranded:
+    labels = hosts_to_revive(states, VERSION)
+    stopped = [host for host in hosts if host.label in labels]
+    if not stopped:
         return []
     check_revival(states, VERSION)
-    plan = [f"The node on {host.label} is down, because its release no longer loads." for host in stranded]
+    plan = [_describe_stopped(host.label, states[host.label]) for host in stopped]
     confirm(console, [*plan, f"Start Orca {release.name} there, with the same data."], is_confirmed=is_confirmed)
 
-    deliver_release(console, stranded, release)
+    deliver_release(console, stopped, release)
     take_over(hosts, states)
     # They start together, because a node may need the others for its quorum.
-    on_each(stranded, lambda host: host.call(trial.restart_into, release.name, UNIT_FILE.name, *DROP_INS))
+    on_each(stopped, lambda host: host.call(trial.restart_into, release.name, UNIT_FILE.name, *DROP_INS))
 
     def problem() -> str:
         try:
-            return quorum_risk(ask_node(stranded[0], "/v1/quorum?from_leader=true", QuorumReply))
+            return quorum_risk(ask_node(stopped[0], "/v1/quorum?from_leader=true", QuorumReply))
         except HostStepError as error:
             return error.message
 
     wait_out(console, problem, timeout_s)  # if it lasts, the next steps report it
-    return [read_state(host).name for host in stranded]
+    return [read_state(host).name for host in stopped]
+
+
+def _describe_stopped(host: str, state: NodeState) -> str:
+    if state.is_stranded:
+        return f"The node on {host} is down, because its release no longer loads."
+    return f"The node on {host} is stopped, and has Orca {state.version or 'of an unknown version'}."
 
 
 def _upgrade_running(
@@ -91,18 +104,13 @@ def _upgrade_running(
     deliver_release(console, outdated, release)
     take_over(hosts, states)
 
-    def stage(host: Connection) -> int:
+    def stage(host: Connection) -> None:
         unit = states[host.label].unit
         host.call(programs.write_setting, str(exemption_path(unit)), exemption_text(unit))
-        return host.call(trial.stage, release.name)
+        host.call(trial.stage, release.name)
 
-    oldest_schema = min(on_each(outdated, stage).values())
+    on_each(outdated, stage)
     before = ask_node(hosts[0], "/v1/status", StatusReply)
-    if oldest_schema == 1 and len(hosts) > 1 and any(n.availability is NodeAvailability.ACTIVE for n in before.nodes):
-        raise ConflictError(
-            "the first release of Orca would replace the replicas of a node that restarts",
-            hint="run `orca cordon NODE` for every node, upgrade, and then run `orca uncordon NODE`",
-        )
     _wait_until_healthy(console, hosts, before, timeout_s)
     for host in outdated:
         console.note(f"{host.label}: restarting the node")

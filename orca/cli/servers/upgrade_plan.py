@@ -1,6 +1,5 @@
 """Decide whether a cluster may be upgraded, and whether its next node may restart. Never blocks."""
 
-import re
 from collections.abc import Mapping
 from typing import Final
 
@@ -9,6 +8,7 @@ from orca.errors import ConflictError, InvalidRequestError, NotAvailableError
 from orca.model.core_api_view import StatusReply
 from orca.model.member_view import MemberState
 from orca.model.quorum_view import QuorumReply, QuorumRole
+from orca.release import check_node_release, is_too_old, version_numbers
 
 DOWN_HINT: Final = "bring every node back, or remove a lost one with `orca nodes rm`; then repeat the command"
 _LAG_MAX: Final = 16
@@ -18,17 +18,18 @@ _CONTACT_MS_MAX: Final = 3000
 
 def check_hosts(states: Mapping[str, NodeState], version: str) -> None:
     """Raise OrcaError unless the hosts run nodes of one cluster that can move to `version`."""
+    # This comes first, because half of a cluster may be down while its user follows the steps in that error.
+    for host, state in states.items():
+        if state.is_running:
+            check_node_release(host, state.version)
+
     first = next(iter(states))
     for host, state in states.items():
         if not state.is_running:
             raise NotAvailableError(f"no node is running on {host}", hint=DOWN_HINT)
         if state.cluster != states[first].cluster:
             raise ConflictError(f"{first} and {host} belong to different clusters", hint="upgrade one at a time")
-        if version_numbers(state.version) > version_numbers(version):
-            raise ConflictError(
-                f"cannot downgrade {host} from Orca {state.version} to {version}",
-                hint=f"install Orca {state.version} or later on this machine",
-            )
+        _check_no_downgrade(host, state, version)
         if not state.unit:
             raise ConflictError(
                 f"the node on {host} does not run as root in a system unit",
@@ -36,8 +37,30 @@ def check_hosts(states: Mapping[str, NodeState], version: str) -> None:
             )
 
 
+def hosts_to_revive(states: Mapping[str, NodeState], version: str) -> list[str]:
+    """Return the hosts whose stopped nodes start with `version` directly, instead of moving to it while they run.
+
+    Those are the stranded ones. If a stopped node is too old to run beside `version`, they are all stopped ones.
+    """
+    stopped = {host: state for host, state in states.items() if state.has_unit and not state.is_running}
+    if not any(is_too_old(state.version) for state in stopped.values()):
+        return [host for host, state in stopped.items() if state.is_stranded]
+
+    for host, state in stopped.items():
+        _check_no_downgrade(host, state, version)
+    return list(stopped)
+
+
+def _check_no_downgrade(host: str, state: NodeState, version: str) -> None:
+    if version_numbers(state.version) > version_numbers(version):
+        raise ConflictError(
+            f"cannot downgrade {host} from Orca {state.version} to {version}",
+            hint=f"install Orca {state.version} or later on this machine",
+        )
+
+
 def check_revival(states: Mapping[str, NodeState], version: str) -> None:
-    """Raise OrcaError unless the stranded nodes may start with `version`, as far as the running ones show."""
+    """Raise OrcaError unless the stopped nodes may start with `version`, as far as the running ones show."""
     running = {host: state for host, state in states.items() if state.is_running}
     if running:
         check_hosts(running, version)
@@ -80,8 +103,3 @@ def service_regression(before: StatusReply, now: StatusReply) -> str:
         if not (one.is_job or one.is_stopped or one.sleeps) and one.ready < min(one.replicas, was_ready.get(one.id, 0)):
             return f"{one.id} has {one.ready} ready replicas, down from {was_ready[one.id]}"
     return ""
-
-
-def version_numbers(version: str) -> list[int]:
-    """Return a version in a form that can be compared."""
-    return [int(number) for number in re.findall(r"\d+", version)[:3]]

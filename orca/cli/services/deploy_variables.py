@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from orca.cli.services.service_files import LoadedInput
 from orca.client import NodeClient
 from orca.commands.deploy import DeployInput
-from orca.errors import ForbiddenError, NotFoundError, OrcaError
+from orca.errors import ForbiddenError, OrcaError
 from orca.model.ids import ProjectName
 from orca.model.secrets import SECRET_BYTES_MAX
 from orca.model.sources.variables import ProjectVariables, VariablesReply
@@ -41,7 +41,7 @@ class StoredVariables:
     async def _fetch(self, project: ProjectName) -> VariablesReply:
         try:
             return await self._client.about_sources.variables(project)
-        except (NotFoundError, ForbiddenError):  # an earlier release, or a preview that this token is about to create
+        except ForbiddenError:  # a preview that this token is about to create
             return VariablesReply()
         except OrcaError as error:
             self._failure = error  # problems in the files are reported even without a cluster

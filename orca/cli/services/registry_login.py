@@ -16,7 +16,6 @@ _REGISTRY: Final = argument("host", required=False, metavar="[REGISTRY]")
 registry_command = CommandGroup(
     "registry",
     default="ls",
-    ignored=("--username", "-u", "--password-stdin", "--no-verify"),
     more=(
         "REGISTRY is HOST or HOST:PORT and defaults to Docker Hub. Credentials are stored encrypted in the cluster and "
         "are never shown."

@@ -25,7 +25,6 @@ _STORED: Final = (
 secrets_command = CommandGroup(
     "secrets",
     default="ls",
-    ignored=("--project", "--cluster", "--file"),
     more=(
         'NAME is a name or PROJECT/NAME. Use a secret as "${secrets.NAME}" in env, or mount it with '
         'files."/run/secrets/x" = { secret = "NAME" }. Changing a secret replaces the replicas that use it.\n\n'

@@ -3,13 +3,12 @@
 import posixpath
 import re
 from collections.abc import Mapping
-from contextlib import suppress
 from typing import Final
 
 from orca.cli.output.console import Console
 from orca.cli.output.text_layout import Column, clean
 from orca.client import NodeClient
-from orca.errors import ForbiddenError, InvalidRequestError, NotFoundError, UpgradePendingError
+from orca.errors import ForbiddenError, InvalidRequestError, NotFoundError
 from orca.model.ids import ProjectName, SecretId
 from orca.model.secret_view import SecretsReply
 from orca.model.secrets import split_secret_id
@@ -25,10 +24,8 @@ class SecretsListing(SecretsReply, frozen=True, kw_only=True):
 
 
 async def with_variables(client: NodeClient, project: ProjectName, reply: SecretsReply) -> SecretsListing:
-    """Add the project's stored variables to `reply`. A node of an earlier release has none."""
-    names = {}
-    with suppress(NotFoundError):
-        names = (await client.about_sources.variables(project)).variables.names()
+    """Add the project's stored variables to `reply`."""
+    names = (await client.about_sources.variables(project)).variables.names()
     return SecretsListing(observation=reply.observation, secrets=reply.secrets, variables=dict(sorted(names.items())))
 
 
@@ -45,10 +42,7 @@ async def change_variables(
 ) -> None:
     """Set variables, or remove those whose value is None. Without `env_file`, they are those of `.env`."""
     project, changes = _checked(values)
-    try:
-        stored = await client.about_sources.variables(project)
-    except NotFoundError as error:
-        raise UpgradePendingError("variables can be stored only once every node is upgraded") from error
+    stored = await client.about_sources.variables(project)
     if stored.is_masked:
         raise ForbiddenError("permission denied: changing variables needs the deployer role")
 

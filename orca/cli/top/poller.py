@@ -18,7 +18,6 @@ from orca.client import NodeClient
 from orca.client.reads import Query
 from orca.commands.events import follow_events
 from orca.errors import NodeUnreachableError, OrcaError
-from orca.model.conditions import with_conditions
 from orca.model.core_api_view import LogRecord
 from orca.model.event import NodeEvent, Severity
 from orca.model.ids import ServiceId
@@ -182,8 +181,7 @@ class Poller:
 
     async def _services(self, client: NodeClient) -> None:
         async with client.watch_services() as replies:
-            async for received in replies:
-                reply = with_conditions(received)
+            async for reply in replies:
                 is_first = self.news.services is None
                 self._put(
                     services=reply.services,

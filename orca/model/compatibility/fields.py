@@ -8,16 +8,14 @@ import msgspec
 
 
 class Since(NamedTuple):
-    """The schema that added a field. `key` is the name that users know it by, for the error of an older node."""
+    """The schema that added a field."""
 
     schema: int
-    key: str = ""
 
 
 class Field(NamedTuple):
-    """A field of the struct `owner`. One that declares no schema has been there as long as its struct."""
+    """A field of a struct. One that declares no schema is known to every supported release."""
 
-    owner: str
     name: str
     default: Any
     since: Since
@@ -31,12 +29,12 @@ def fields_of(kind: type[msgspec.Struct]) -> tuple[Field, ...]:
         default = field.default_factory() if callable(field.default_factory) else field.default
         annotations = getattr(field.type, "__metadata__", ())
         since = next((annotation for annotation in annotations if isinstance(annotation, Since)), Since(1))
-        fields.append(Field(kind.__name__, field.name, default, since))
+        fields.append(Field(field.name, default, since))
     return tuple(fields)
 
 
 def used_fields(value: object) -> Iterator[Field]:
-    """Yield every field within `value` that differs from its default, in the order in which a decoder meets them."""
+    """Yield every field within `value` that differs from its default."""
     if isinstance(value, msgspec.Struct):
         for field in fields_of(type(value)):
             content = getattr(value, field.name)

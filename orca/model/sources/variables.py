@@ -94,7 +94,7 @@ def literal(value: str) -> str:
 class VariablesReply(msgspec.Struct, frozen=True, kw_only=True):
     """The stored variables of a project. A viewer gets the names alone, and `is_masked`.
 
-    `version` is 0 if there are none. `can_store` is false until every node is upgraded. `secrets` are the names of the
+    `version` is 0 if there are none. `can_store` is true in every response. `secrets` are the names of the
     project's secrets. `from_git` are the services that only pushes and webhooks have deployed.
     """
 

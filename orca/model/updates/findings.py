@@ -38,9 +38,9 @@ class DatabaseFinding(_Finding, frozen=True, kw_only=True):
     filled_tables: tuple[str, ...] = ()
     empty_tables: tuple[str, ...] = ()
     rows: dict[str, int] = {}
-    """The number of rows in each filled table. Since schema 7."""
+    """The number of rows in each filled table."""
     routine_tables: tuple[str, ...] = ()
-    """In a baseline, the tables that the present release was seen to empty. Since schema 7."""
+    """In a baseline, the tables that the present release was seen to empty."""
     is_verified: bool = False
     """Whether it has passed its own integrity check. If it has failed that, `damage` says how."""
     damage: str = ""

@@ -4,7 +4,6 @@ from typing import Annotated, Final
 
 import msgspec
 
-from orca.model.compatibility.fields import Since
 from orca.model.ids import ProjectName
 from orca.model.open_enum import OpenEnum
 from orca.model.preview import BudgetBytes
@@ -29,9 +28,9 @@ class RehearsalRequest(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=
 
     check: Annotated[tuple[_Page, ...], msgspec.Meta(max_length=PAGES_MAX)] = ()
     downtime_s: Annotated[float, msgspec.Meta(ge=DOWNTIME_S_MIN, le=DOWNTIME_S_MAX)] | None = None
-    exempt: Annotated[tuple[_Exemption, ...], msgspec.Meta(max_length=EXEMPT_MAX), Since(7, key="exempt")] = ()
-    budget_bytes: Annotated[BudgetBytes | None, Since(7, key="budget")] = None
-    allows_outgoing: Annotated[bool, Since(7, key="allow outgoing")] = False
+    exempt: Annotated[tuple[_Exemption, ...], msgspec.Meta(max_length=EXEMPT_MAX)] = ()
+    budget_bytes: BudgetBytes | None = None
+    allows_outgoing: bool = False
 
 
 class UpdatePhase(OpenEnum):

@@ -1,11 +1,9 @@
 """The `updates` setting of a project."""
 
 import enum
-from typing import Annotated, Final
+from typing import Final
 
 import msgspec
-
-from orca.model.compatibility.fields import Since
 
 DOWNTIME_S_MIN: Final = 10.0
 DOWNTIME_S_MAX: Final = 7_200.0
@@ -36,6 +34,6 @@ class UpdateSetting(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
     wait_s: float = 3 * 86_400.0
     check: tuple[str, ...] = ("/",)
     downtime_s: float = 300.0
-    exempt: Annotated[tuple[str, ...], Since(7, key="exempt")] = ()
-    budget_bytes: Annotated[int | None, Since(7, key="budget")] = None
-    allows_outgoing: Annotated[bool, Since(7, key="allow outgoing")] = False
+    exempt: tuple[str, ...] = ()
+    budget_bytes: int | None = None
+    allows_outgoing: bool = False

@@ -7,14 +7,11 @@ import random
 import signal
 import subprocess
 import sys
-from contextlib import asynccontextmanager, contextmanager
+from contextlib import contextmanager
 from pathlib import Path
-from types import SimpleNamespace
 
 import pytest
-import trio
 
-from orca.commands.run_one_off import _Output
 from tests.process.node.runtime.wasm import guests
 from tests.support.daemon import Node
 from tests.support.images import WEB_IMAGE, docker
@@ -43,22 +40,6 @@ def test_run_prints_every_line_once_and_in_order(node: Node) -> None:
     assert done.good().out.split() == [*map(str, range(1, 3001)), "end"]
     chunks = node.cli("--json", "run", WEB_IMAGE, "--", "echo", "once").good().out.splitlines()
     assert list(map(json.loads, chunks)) == [{"stream": "stdout", "text": "once\n"}, {"exit_code": 0}]
-
-
-@pytest.mark.parametrize(("gap_s", "lines", "is_complete"), [(5, 20, True), (3600, 1, False)])
-async def test_rest_of_a_slow_log_is_read_until_the_node_falls_silent(autojump_clock, gap_s, lines, is_complete):
-    async def records():
-        for number in range(20):
-            yield SimpleNamespace(stream="stdout", text="line", at_ms=number)
-            await trio.sleep(gap_s)
-
-    @asynccontextmanager
-    async def logs(**_):
-        yield records()
-
-    shown = []
-    assert await _Output(SimpleNamespace(logs=logs), "default/job", shown.append).read_rest() is is_complete
-    assert len(shown) == lines
 
 
 def test_run_of_a_service_inherits_its_environment_and_does_not_affect_it(node: Node) -> None:

@@ -5,12 +5,10 @@ from ipaddress import ip_address
 import msgspec
 import pytest
 
-from consensus.state.schema import schema_of_spec
 from node.api.caller import Caller
 from node.services.host_access_policy import check_confined
 from orca.errors import ForbiddenError
 from orca.model.allowed_hosts import AllowedHosts
-from orca.model.options_for_older_nodes import for_released_client
 from orca.model.roles_and_ca_states import ApiRole
 from orca.model.spec import ContainerImage, MountSpec, ServiceSpec, WasmModule
 from orca.specs.project_validation import check_services
@@ -82,10 +80,3 @@ def test_token_that_is_limited_to_projects_cannot_allow_private_addresses():
     for entry in ("10.0.0.5", "127.0.0.1:80", "0.0.0.0/0", "8.0.0.0/6"):
         with pytest.raises(ForbiddenError, match=entry):
             check_confined(caller, wasm(allowed_hosts=(entry,)))
-
-
-@pytest.mark.parametrize("fields", [{"allowed_hosts": ("a.com",)}, {"has_orca_env": False}])
-def test_new_fields_need_schema_2_and_are_hidden_from_the_released_client(fields):
-    assert (schema_of_spec(wasm()), schema_of_spec(wasm(**fields))) == (1, 2)
-    assert for_released_client(wasm(**fields)) == wasm()
-    assert not fields.keys() & msgspec.to_builtins(wasm().source).keys()

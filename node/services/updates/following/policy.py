@@ -7,7 +7,6 @@ from msgspec.structs import replace
 from consensus.state.cluster import ClusterState
 from consensus.state.following_queries import current_tag, followed_specs, new_images
 from consensus.state.following_records import FollowedProject, NewImage, TagRecord
-from consensus.state.schema_gates import SchemaGate
 from node.services.updates.following.versions import is_downgrade, is_older
 from node.workloads.images.pin_policy import is_same_image
 from orca.model.ids import ProjectName, ServiceId
@@ -49,14 +48,9 @@ def needs_check(state: ClusterState, project: ProjectName, now_ms: WallMs) -> bo
 def failed_check(state: ClusterState, spec: ServiceSpec, problem: str, now_ms: WallMs) -> TagRecord:
     """Return the record of a check that has failed."""
     tag = current_tag(state, spec) or _empty_tag(spec, now_ms)
-    tag = replace(tag, checked_at_ms=now_ms, problem=problem)
-    if state.schema < SchemaGate.FAILED_CHECKS:
-        return tag
-
     failures = tag.failures + 1
-    return replace(
-        tag, failures=failures, failing_at_ms=now_ms if failures == FAILURES_FOR_NOTICE else tag.failing_at_ms
-    )
+    failing_at_ms = now_ms if failures == FAILURES_FOR_NOTICE else tag.failing_at_ms
+    return replace(tag, checked_at_ms=now_ms, problem=problem, failures=failures, failing_at_ms=failing_at_ms)
 
 
 def unconfirmed_image(spec: ServiceSpec, reason: str, now_ms: WallMs) -> TagRecord:

@@ -36,6 +36,7 @@ class NodeState:
     running node, and `release` its directory in `RELEASES`; each is empty if there is none.
 
     A stopped node `is_stranded` if the program in its unit no longer loads, as after an upgrade of the system's Python.
+    Otherwise its `version` is that program's, if the unit has one that is recognized.
     """
 
     has_data: bool = False
@@ -155,34 +156,39 @@ def node_state() -> NodeState:
 
 def can_start(unit: str) -> bool:
     """Return whether the program that a unit names can still load Orca. One that is not recognized counts as able."""
-    program = _UNIT_PROGRAM.search(unit_property(unit, "ExecStart"))
-    if program is None:
-        return True
-
-    # The help needs Orca's dependencies, and starts no node.
-    variables = shlex.split(unit_property(unit, "Environment"))
-    directory = unit_property(unit, "WorkingDirectory").lstrip("!") or "/"
     try:
-        run("load the node's release", "env", f"--chdir={directory}", *variables, *program[1].split(), "up", "--help")
+        _run_unit_program(unit, "up", "--help")  # the help needs Orca's dependencies, and starts no node
     except StepError:
         return False
     return True
 
 
+def _run_unit_program(unit: str, *arguments: str) -> str:
+    """Return the output of a unit's program for `arguments`; empty if it is not recognized. Raises StepError."""
+    program = _UNIT_PROGRAM.search(unit_property(unit, "ExecStart"))
+    if program is None:
+        return ""
+
+    variables = shlex.split(unit_property(unit, "Environment"))
+    directory = unit_property(unit, "WorkingDirectory").lstrip("!") or "/"
+    return run("load the node's release", "env", f"--chdir={directory}", *variables, *program[1].split(), *arguments)
+
+
 def _stopped_state() -> NodeState:
     setup, has_config = read_setup(), CONFIG_FILE.exists()
-    is_stranded = UNIT_FILE.exists() and not can_start(UNIT_FILE.name)
-    if UNIT_FILE.exists() and not setup and not is_stranded:
-        raise StepError(
-            f"{UNIT_FILE.name} is installed, but its node is not running",
-            "start it with `systemctl start orca`, or remove it with `orca system uninstall`",
-        )
+    has_unit = UNIT_FILE.exists()
+    is_stranded = has_unit and not can_start(UNIT_FILE.name)
+    version = ""
+    if has_unit and not is_stranded:
+        found = re.search(r"^orca (\S+)", _run_unit_program(UNIT_FILE.name, "--version"), re.MULTILINE)
+        version = found[1] if found else ""
     return NodeState(
-        has_data=bool(setup) or is_stranded or (DATA_DIR / "store").exists(),
-        has_unit=UNIT_FILE.exists(),
+        has_data=bool(setup) or has_unit or (DATA_DIR / "store").exists(),
+        has_unit=has_unit,
         cluster=setup.get("cluster", ""),
         founded_for=tuple(setup.get("founded_for", ())),
         name=setup.get("name", ""),
+        version=version,
         config_file=str(CONFIG_FILE) if has_config else "",
         config=CONFIG_FILE.read_text("utf-8") if has_config else "",
         is_stranded=is_stranded,

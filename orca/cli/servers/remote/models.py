@@ -25,8 +25,6 @@ class ModelHost:
 
 def describe() -> ModelHost:
     """Describe the host. Raises StepError."""
-    if "--local" not in _orca_model("--help"):
-        raise StepError("the node's release cannot receive a model", "run `orca upgrade` first")
     has_runtime = json.loads(_orca_model("--json"))["llama_cpp"]
     memory_bytes = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")
     return ModelHost(memory_bytes, has_runtime=has_runtime)

@@ -52,8 +52,8 @@ TimeoutStopSec=20
 """
 
 
-def stage(release: str) -> int:
-    """Check that the running node can move to an installed release, and return its state schema. Raises StepError."""
+def stage(release: str) -> None:
+    """Check that the running node can move to an installed release. Raises StepError."""
     daemon = running_daemon()
     load(release)
     offered = int(run("load the new release", python_of(release), "-Ic", _PRINT_SCHEMA))
@@ -68,7 +68,6 @@ def stage(release: str) -> int:
             f"cannot downgrade from state schema {present} to {offered}", "install a later Orca on this machine"
         )
     _unit_files(daemon.unit(), release)
-    return present
 
 
 def switch(release: str, timeout_s: float, drop_in_name: str, unit_drop_in: str, slice_drop_in: str) -> None:
@@ -104,9 +103,9 @@ def switch(release: str, timeout_s: float, drop_in_name: str, unit_drop_in: str,
 
 
 def restart_into(release: str, unit: str, drop_in_name: str, unit_drop_in: str, slice_drop_in: str) -> None:
-    """Start `release` in place of one that no longer loads. Raises StepError.
+    """Start `release` in place of one that is stopped or no longer loads. Raises StepError.
 
-    There is no trial, because the previous release could neither hand over nor be put back.
+    There is no trial, because the previous release cannot hand over, and may be unable to run again.
     """
     load(release)
     replace_release(release, unit, drop_in_name, unit_drop_in, slice_drop_in)

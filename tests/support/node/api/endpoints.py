@@ -68,7 +68,6 @@ from node.services.endpoints.sources import SourceEndpoints
 from node.services.endpoints.update_progress import UpdateProgressEndpoints
 from node.services.endpoints.watch import WatchEndpoints
 from node.services.endpoints.webhooks import WebhookEndpoints
-from node.services.hidden_settings import HiddenSettings
 from node.services.previews.cloning import ProjectCloner
 from node.services.restores.operations import RestoreOperations
 from node.workloads.cluster_logs_exec import ClusterReplicas
@@ -113,7 +112,7 @@ def no_directories(fake):
 
 def service_endpoints(fake, registries, firing):
     services = ServiceEndpoints(fake, fake, fake.membership, firing)
-    deploys = DeployEndpoints(fake, registries, HiddenSettings(fake, fake), lambda: None, fake.secrets)
+    deploys = DeployEndpoints(fake, registries, lambda: None, fake.secrets)
     cloner = ProjectCloner(fake.admitted.proposer, None, None)
     return (
         services,

@@ -1,4 +1,4 @@
-"""A request ID belongs to one caller and one request, and a retry is applied once, also beside older nodes."""
+"""A request ID belongs to one caller and one request, and a retry is applied once."""
 
 import itertools
 from types import SimpleNamespace
@@ -9,6 +9,7 @@ import pytest
 from consensus.state.apply import apply
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import AdmitNode, LabelNode, PutDataKey
+from consensus.state.commands.base import SCHEMA
 from node.api.request_binding import RequestBinder
 from node.cluster.secrets.credential_keys import CredentialKeys
 from node.cluster.secrets.spec_credentials import SpecCredentials
@@ -18,20 +19,17 @@ from orca.model.placement_and_drain_view import LabelRequest
 
 
 class Cluster:
-    def __init__(self, schema):
-        self.state = ClusterState(schema=schema)
+    def __init__(self):
+        self.state = ClusterState(schema=SCHEMA)
         self.keys = [b"first"]
         self._indexes = itertools.count(1)
-        apply(self.state, next(self._indexes), AdmitNode(node="n-1", name="n1", schema=6, at_ms=1))
+        apply(self.state, next(self._indexes), AdmitNode(node="n-1", name="n1", schema=SCHEMA, at_ms=1))
 
     async def request_keys(self):
         return self.keys
 
     def current_state(self):
         return self.state
-
-    async def catch_up_if_possible(self):
-        pass
 
     async def bind(self, actor, value, node=None):
         body = LabelRequest(labels={"key": value}, request_id="build-42")
@@ -51,58 +49,52 @@ class Cluster:
         return self.state.nodes["n-1"].labels["key"]
 
 
-@pytest.mark.parametrize("schema", [5, 6])
 @pytest.mark.parametrize("before", ["other", "shop"], ids=["change", "no change"])
-async def test_each_caller_of_an_id_is_applied_once_also_across_the_upgrade(schema, before):
-    cluster = Cluster(schema)
+async def test_each_caller_of_an_id_is_applied_once(before):
+    cluster = Cluster()
     cluster.commit("token:blog", before, "earlier")
     assert await cluster.write("token:shop", "shop") == "shop"
     assert await cluster.write("token:blog", "blog") == "blog"
     assert await cluster.write("unix:0", "admin") == "admin"
     cluster.commit("unix:0", "later", "later")
 
-    for cluster.state.schema in (schema, 6):
-        for actor, value in (("token:shop", "shop"), ("token:blog", "blog"), ("user:root", "admin")):
-            assert await cluster.write(actor, value) == "later"
+    for actor, value in (("token:shop", "shop"), ("token:blog", "blog"), ("user:root", "admin")):
+        assert await cluster.write(actor, value) == "later"
 
 
-@pytest.mark.parametrize("schema", [5, 6])
-async def test_id_with_another_request_is_an_error(schema):
-    cluster = Cluster(schema)
-    node = RequestBinder(cluster, cluster.request_keys) if schema == 5 else None
-    await cluster.write("token:shop", "first", node)
+async def test_id_that_an_earlier_release_stored_unbound_is_a_retry_only_for_its_caller():
+    cluster = Cluster()
+    cluster.commit("token:shop", "shop", "build-42")
+    assert await cluster.write("token:blog", "blog") == "blog"
+    assert await cluster.write("token:shop", "shop") == "blog"
+
+
+async def test_id_with_another_request_is_an_error():
+    cluster = Cluster()
+    await cluster.write("token:shop", "first")
     with pytest.raises(ConflictError, match="another request"):
-        await cluster.write("token:shop", "second", node)
-    assert await cluster.write("token:shop", "first", node) == "first"
+        await cluster.write("token:shop", "second")
+    assert await cluster.write("token:shop", "first") == "first"
 
 
 async def test_log_decides_between_concurrent_requests_with_one_id():
-    cluster = Cluster(6)
+    cluster = Cluster()
     ids = {value: await cluster.bind("token:shop", value) for value in ("first", "second")}
     errors = [cluster.commit("token:shop", value, ids[value]).error for value in ("first", "second", "first")]
     assert errors == ["", "conflict", ""]
 
 
-async def test_older_nodes_find_the_given_id_and_nothing_new_in_the_state():
-    cluster = Cluster(5)
-    await cluster.write("token:shop", "shop")
-    await cluster.write("token:blog", "blog")
-    assert "build-42" in cluster.state.requests
-    assert not cluster.state.request_digests
-
-
 @pytest.mark.parametrize("keys", [[b"other"], []])
 async def test_digest_cannot_be_computed_without_the_key(keys):
-    cluster = Cluster(6)
+    cluster = Cluster()
     stored = await cluster.bind("token:shop", "password")
     cluster.keys = keys
     assert await cluster.bind("token:shop", "password") != stored
 
 
-@pytest.mark.parametrize("schema", [5, 6])
 @pytest.mark.parametrize("keys", [[b"first"], []])
-async def test_retry_is_recognized_after_a_new_key(schema, keys):
-    cluster = Cluster(schema)
+async def test_retry_is_recognized_after_a_new_key(keys):
+    cluster = Cluster()
     cluster.keys = keys
     node = RequestBinder(cluster, cluster.request_keys)
     await cluster.write("token:shop", "shop", node)
@@ -115,7 +107,7 @@ async def test_retry_is_recognized_after_a_new_key(schema, keys):
 
 
 async def test_member_creates_a_key_and_a_worker_fetches_the_same():
-    cluster = Cluster(6)
+    cluster = Cluster()
     indexes = itertools.count(2)
 
     async def commit(command):

@@ -4,6 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from consensus.scheduler.forecast import Forecast
+from consensus.state.commands.base import SCHEMA
 from consensus.state.restore_records import ServiceGoal
 from consensus.state.volume_queries import describe_losses
 from node.app_data.outage_recovery import recovery_advice
@@ -49,9 +50,9 @@ def test_plan_of_a_new_project_places_it_and_names_its_members():
 
 
 def test_plan_shows_the_stop_when_failover_is_turned_on_or_off_but_not_otherwise():
-    on = plan(FailoverWorld.running(app(failover=None), schema=5), app())
+    on = plan(FailoverWorld.running(app(failover=None), schema=SCHEMA), app())
     assert (on.is_on, on.entering, on.stops, on.concerns) == (True, ("shop/data",), ("shop/web",), ())
-    world = FailoverWorld.running(schema=5)
+    world = FailoverWorld.running(schema=SCHEMA)
     off = plan(world, app(failover=None))
     assert (off.was_on, off.is_on, off.leaving, off.stops) == (True, False, ("shop/data",), ("shop/web",))
     assert "no longer has `failover`" in "".join(protection_warnings(world.state, [app(failover=None)]))
@@ -75,7 +76,7 @@ def test_loss_of_the_owner_is_a_takeover_that_keeps_confirmed_writes():
 
 @pytest.mark.parametrize(("every_s", "window"), [(2, "of the last seconds"), (600, "of about the last 10m")])
 def test_loss_of_the_owner_names_the_window_of_unconfirmed_writes(every_s, window):
-    world = FailoverWorld.running(app(failover=FailoverSpec(snapshot_every_s=every_s)), schema=5)
+    world = FailoverWorld.running(app(failover=FailoverSpec(snapshot_every_s=every_s)), schema=SCHEMA)
     assert window in about(predict(world, "n-a"), "data")["volume shop/data"].message
 
 
@@ -144,7 +145,7 @@ def test_departure_stops_writes_only_if_a_needed_standby_cannot_be_replaced(node
 
 
 def test_missing_data_of_a_project_with_a_history_names_the_restore():
-    world = FailoverWorld.running(app(failover=FailoverSpec(standbys=0)), schema=5)
+    world = FailoverWorld.running(app(failover=FailoverSpec(standbys=0)), schema=SCHEMA)
     volume = world.state.volumes["shop/data"]
     locations = tuple(replace(location, lost_at_ms=world.at_ms) for location in volume.locations)
     world.state.volumes[volume.id] = replace(volume, locations=locations)
@@ -164,14 +165,14 @@ def test_missing_data_of_a_project_with_a_history_names_the_restore():
 )
 def test_first_deploy_with_failover_says_what_is_kept_and_later_ones_do_not(image, advice):
     spec = app(image=image)
-    before = FailoverWorld.running(app(failover=None), schema=5)
+    before = FailoverWorld.running(app(failover=None), schema=SCHEMA)
     (note,) = protection_warnings(before.state, [spec])
     assert advice in note
-    assert list(protection_warnings(FailoverWorld.running(spec, schema=5).state, [spec])) == []
+    assert list(protection_warnings(FailoverWorld.running(spec, schema=SCHEMA).state, [spec])) == []
 
 
 def test_restore_of_an_app_that_saves_late_warns():
     for image, count in (("eclipse-mosquitto:2", 1), ("web:1", 0)):
-        state = FailoverWorld.running(app(image=image), schema=5).state
+        state = FailoverWorld.running(app(image=image), schema=SCHEMA).state
         warnings = list(review_goals(state, {"shop/web": ServiceGoal(revision=1, is_running=True)}, []))
         assert ["autosave_interval" in warning for warning in warnings] == [True] * count

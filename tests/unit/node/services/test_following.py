@@ -5,6 +5,7 @@ from types import SimpleNamespace
 import pytest
 from msgspec.structs import replace
 
+from consensus.state.commands.base import SCHEMA
 from consensus.state.commands.following import RecordTags, SkipImages
 from consensus.state.following_queries import new_images, updater_limit
 from consensus.state.records import ApiTokenRecord
@@ -38,9 +39,9 @@ def spec(image="old", name="web", **setting):
 
 
 class Project(Cluster):
-    def __init__(self, *specs, schema=6):
+    def __init__(self, *specs):
         super().__init__()
-        self.state.schema = schema
+        self.state.schema = SCHEMA
         self.at_ms = 100 * DAY
         self.put(*specs)
 
@@ -291,7 +292,7 @@ def test_version_is_not_that_of_the_base_image_or_any_text():
 @pytest.mark.parametrize("is_in_pin", [True, False])
 async def test_older_version_waits_for_the_user_and_gives_way_to_a_newer_one(is_in_pin):
     running = pin("old", version="1.10")
-    project = Project(with_pin(spec(wait_s=0), running if is_in_pin else pin("old")), schema=7)
+    project = Project(with_pin(spec(wait_s=0), running if is_in_pin else pin("old")))
 
     await project.check(pin("back", version="1.9"), known=[running])
     assert project.due_in() is None
@@ -307,14 +308,14 @@ async def test_older_version_waits_for_the_user_and_gives_way_to_a_newer_one(is_
 
 
 async def test_tag_that_returns_to_an_earlier_image_is_older_without_any_label():
-    project = Project(spec("first", wait_s=0), schema=7)
+    project = Project(spec("first", wait_s=0))
     project.put(spec("second", wait_s=0))
     await project.check(pin("first"))
     assert project.due_in() is None
 
 
 async def test_checks_that_keep_failing_send_one_notice_for_the_project():
-    project = Project(spec(), spec(name="db"), schema=7)
+    project = Project(spec(), spec(name="db"))
     counts = []
     news = set()
     for _ in range(5):
@@ -328,18 +329,12 @@ async def test_checks_that_keep_failing_send_one_notice_for_the_project():
     assert not project.news()
 
 
-async def test_nothing_new_is_stored_until_every_node_is_upgraded():
-    project = Project(spec())
-    await project.check(NotAvailableError("no route"))
-    assert project.state.followed["default"].tags[WEB].failures == 0
-
-
 LOCAL = ImagePin(digest="content:old", origin=ImageOrigin(fingerprint="old"))
 
 
 @pytest.mark.parametrize("has_moved_already", [False, True])
 async def test_pulled_image_with_a_local_pin_is_followed_once_its_registry_confirms_it(has_moved_already):
-    project = Project(with_pin(spec(wait_s=0), LOCAL), schema=7)
+    project = Project(with_pin(spec(wait_s=0), LOCAL))
     await project.check(NotAvailableError("no route"))
     assert project.text() == "not checked: no route"
 
@@ -352,7 +347,7 @@ async def test_pulled_image_with_a_local_pin_is_followed_once_its_registry_confi
 
 @pytest.mark.parametrize("latest", [pin("strangers"), ImageNotFoundError("not found")])
 async def test_loaded_image_is_never_replaced_by_another_of_its_name(latest):
-    project = Project(with_pin(spec(wait_s=0), LOCAL), schema=7)
+    project = Project(with_pin(spec(wait_s=0), LOCAL))
     for _ in range(4):
         await project.check(latest, pinned=LOCAL)
     assert project.text().startswith("not followed: its registry does not confirm")

@@ -7,14 +7,14 @@ import trio
 from msgspec.structs import replace
 
 from consensus.state.commands import AdmitNode, ConfirmVolume, PutDataKey, PutSecrets, StartService
+from consensus.state.commands.base import SCHEMA
 from consensus.state.commands.credentials import EncryptedEntry
-from consensus.state.commands.previews import ExpirePreview, PreviewEntry
+from consensus.state.commands.previews import ExpirePreview
 from consensus.state.commands.restores import ReportRestore
 from consensus.state.commands.services_and_plans import RemoveServices
 from consensus.state.commands.volume_transfers import RemoveVolume
 from consensus.state.preview_records import PreviewRecord
 from consensus.state.preview_specs import confined, own_domain
-from consensus.state.schema_gates import SchemaGate
 from node.app_data.backups.coverage import coverage
 from node.core.wakeup import Wakeup
 from node.services.cron.schedule_policy import scheduled
@@ -23,7 +23,7 @@ from node.services.previews.data import with_data
 from node.services.previews.preparation import prepare_deploy
 from node.services.previews.status import preview_views
 from orca.cli.output.previews import preview_line
-from orca.errors import ConflictError, OrcaError
+from orca.errors import OrcaError
 from orca.model.allocation import DesiredStatus, Phase
 from orca.model.connectivity import is_isolated, network_id, options_of
 from orca.model.core_api_view import DeployRequest
@@ -306,8 +306,8 @@ async def test_copy_that_cannot_get_its_pool_fails_with_the_reason(autojump_cloc
 async def test_expiry_deletes_only_what_the_copy_created(autojump_clock):
     world = World.running(WEB)
     for node in world.nodes:
-        world.apply(AdmitNode(node=node.id, name=node.name, at_ms=world.at_ms, schema=SchemaGate.EXPIRED_PREVIEWS))
-    world.state.schema = SchemaGate.EXPIRED_PREVIEWS
+        world.apply(AdmitNode(node=node.id, name=node.name, at_ms=world.at_ms, schema=SCHEMA))
+    world.state.schema = SCHEMA
     world.set_secret("shop/key")
     world.set_secret("pr/earlier")
     before = (dict(world.state.services), dict(world.state.volumes), dict(world.state.failover))
@@ -351,25 +351,14 @@ async def test_redeploy_extends_the_copy():
 
 async def test_budget_lasts_until_a_deploy_sets_another():
     world = await with_copy()
-    world.state.schema = 5
+    world.state.schema = SCHEMA
     for node, record in world.state.nodes.items():
-        world.state.nodes[node] = replace(record, schema=5)
+        world.state.nodes[node] = replace(record, schema=SCHEMA)
     await world.deploy(budget_bytes=2**30)
     await world.deploy(expires_s=3600)
     assert world.state.project_copies["pr"].budget_bytes == 2**30
     await world.deploy(budget_bytes=2**29)
     assert world.state.project_copies["pr"].budget_bytes == 2**29
-
-
-async def test_budget_needs_every_node_to_be_upgraded():
-    world = await with_copy()
-    world.state.schema = 4
-    world.state.data_settings.clear()  # schema 4 has none
-    with pytest.raises(ConflictError, match="every node is upgraded"):
-        await world.deploy(budget_bytes=2**30)
-    entry = PreviewEntry(project="pr", source="shop", budget_bytes=2**30)
-    assert "schema" in world.put(world.state.services["pr/web"].spec, copy=entry).message
-    assert world.state.project_copies["pr"].budget_bytes is None
 
 
 async def test_restrictions_last_as_long_as_the_data():

@@ -63,9 +63,9 @@ def cloner_of(world):
     return ProjectCloner(world.proposer, credentials, {}.get)
 
 
-def listed(jobs, **hidden):
+def listed(jobs):
     views = (service_view(jobs.state, record, jobs.statuses, "") for record in jobs.state.services.values())
-    return with_conditions(ServicesReply(observation=None, services=tuple(replace(view, **hidden) for view in views)))
+    return with_conditions(ServicesReply(observation=None, services=tuple(views)))
 
 
 def test_project_lists_its_holders_and_its_deploys_but_not_a_restart():
@@ -166,15 +166,14 @@ async def test_no_extra_run_starts_during_a_restore():
     assert world.put(one_off_of(web("2"), "shop/web", "abcdef")).error == "conflict"
 
 
-@pytest.mark.parametrize("hidden", [{}, {"run_of": None}], ids=["current node", "older node"])
-def test_runs_are_not_services_and_only_the_last_one_decides_the_health(hidden):
+def test_runs_are_not_services_and_only_the_last_one_decides_the_health():
     jobs = Jobs.of(OverlapPolicy.ALLOW)
     jobs.advance(jobs.submit("scheduled"), Phase.FAILED)
-    assert listed(jobs, **hidden).counts.text == "1 service, 1 unhealthy"
+    assert listed(jobs).counts.text == "1 service, 1 unhealthy"
 
     jobs.at_ms += 1000
     jobs.advance(jobs.submit("manual"), Phase.COMPLETED)
-    assert listed(jobs, **hidden).counts.text == "1 service"
+    assert listed(jobs).counts.text == "1 service"
 
 
 def test_schedule_has_its_runs_and_a_next_time_unless_it_is_stopped():

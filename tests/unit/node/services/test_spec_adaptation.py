@@ -6,12 +6,12 @@ import pytest
 from msgspec.structs import replace
 
 from consensus.state.commands import RollbackService
+from consensus.state.commands.base import SCHEMA
 from consensus.state.commands.services_and_plans import RollbackProject
 from consensus.state.handlers.restore_goals import revisions_for_goals
 from consensus.state.handlers.results_and_validation import CommandRejected
 from consensus.state.handlers.rollbacks import roll_back_service
 from consensus.state.restore_records import ServiceGoal
-from consensus.state.schema import schema_of_spec
 from node.network.firewall.port_decisions import served_ports
 from node.services.spec_adaptation import (
     adaptation_notes,
@@ -48,7 +48,7 @@ def spec_of(**keys):
 
 @pytest.fixture(scope="module")
 def world():
-    return FailoverWorld.running(schema=5)
+    return FailoverWorld.running(schema=SCHEMA)
 
 
 def relayed(world, spec, *, is_confined=False, **first_node):
@@ -62,7 +62,7 @@ def relayed(world, spec, *, is_confined=False, **first_node):
     [
         (["8080:80", "22:22", "53:53/udp", "9000"], {}, (22, 8080)),
         (["0.0.0.0:8080:80", "[::]:8080:80"], {}, (8080,)),
-        (["127.0.0.1:8080:80", "10.0.0.1:81:81", "[::]:82:82"], {}, ()),
+        (["10.0.0.1:81:81", "[::]:82:82"], {}, ()),
         (["8080:80", "22:22"], {"unheld_ports": 22}, (8080,)),
         (["8080:80", "443:443"], {"hold": False}, (443,)),
     ],
@@ -83,20 +83,18 @@ def test_failover_relays_the_tcp_ports_that_are_open_to_everyone(world, ports, i
     ],
 )
 def test_port_on_loopback_is_relayed_but_never_in_public(ports, expected):
-    world = FailoverWorld.running(schema=7)
+    world = FailoverWorld.running(schema=SCHEMA)
     spec = spec_of(ports=ports)
     spec = replace(spec, relayed_ports=relayed(world, spec))
     assert spec.relayed_ports == expected
-    assert (schema_of_spec(spec) == 7) == bool(expected)
     assert not public_relays_of(spec)
     assert not served_ports([spec])
     assert "every node" not in "".join(adaptation_notes(world.state, [spec]))
-    assert relayed(FailoverWorld.running(schema=6), spec) == ()
 
 
 def test_same_file_leaves_the_port_on_loopback_that_an_earlier_release_gave_to_docker():
     spec = spec_of(ports=["127.0.0.1:8080:80"])
-    world = FailoverWorld.running(spec, schema=7)
+    world = FailoverWorld.running(spec, schema=SCHEMA)
     assert relayed(world, spec) == ()
     assert relayed(world, replace(spec, updates=UpdateSetting())) == (8080,)
 
@@ -112,7 +110,6 @@ def test_web_ports_are_shared_without_failover_if_docker_could_not_publish_them(
     assert relayed(world, spec, held_ports=()) == ()
     assert relayed(world, spec, owner_uid=1000) == ()
     assert relayed(world, spec, is_confined=True) == ()
-    assert relayed(FailoverWorld.running(schema=4), spec) == ()
 
 
 @pytest.mark.parametrize(
@@ -129,11 +126,9 @@ def test_web_ports_are_shared_without_failover_if_docker_could_not_publish_them(
         ("tailscale/golink", {}, (True, False)),
     ],
 )
-def test_deploy_marks_held_services_and_tunnels_once_every_node_is_upgraded(world, image, settings, marks):
+def test_deploy_marks_held_services_and_tunnels(world, image, settings, marks):
     written = spec_of(image=image, restart="no", **{"x-orca": settings})
-    assert with_held_calls(world.state, (written,)) == (written,)
-
-    state = FailoverWorld.running(schema=6).state
+    state = world.state
     (spec,) = with_held_calls(state, (written,))
     assert (spec.holds_calls, spec.is_tunnel) == marks
     assert ("treated as a connector" in "".join(adaptation_notes(state, [spec]))) == spec.is_tunnel
@@ -144,7 +139,7 @@ def test_deploy_marks_held_services_and_tunnels_once_every_node_is_upgraded(worl
 
 def test_plan_names_a_held_network_once():
     written = (spec_of(), replace(spec_of(image="frpc", volumes=[]), name="tunnel"))
-    world = FailoverWorld.running(*written, schema=6)
+    world = FailoverWorld.running(*written, schema=SCHEMA)
     specs = with_held_calls(world.state, written)
     assert "on network shop_default wait for a standby" in "".join(adaptation_notes(world.state, specs))
 
@@ -167,7 +162,7 @@ def restore(world):
 @pytest.mark.parametrize("go_back", [roll_back, restore])
 @pytest.mark.parametrize("mark", ["holds_calls", "is_tunnel"])
 def test_earlier_revision_keeps_the_held_calls_and_its_containers(go_back, mark):
-    world = FailoverWorld.running(spec_of(), schema=6)
+    world = FailoverWorld.running(spec_of(), schema=SCHEMA)
     template = world.state.services["shop/app"].current.template
     world.put(replace(spec_of(image="web:2"), **{mark: True}))
     world.run(30)
@@ -180,7 +175,7 @@ def test_earlier_revision_keeps_the_held_calls_and_its_containers(go_back, mark)
 @pytest.mark.parametrize("project", ["shop", "wiki"])
 def test_earlier_revision_does_not_take_a_port_back_from_another_service(go_back, project):
     published = replace(spec_of(fails_over=False, ports=["80:80"]), relayed_ports=(80,))
-    world = FailoverWorld.running(published, schema=5)
+    world = FailoverWorld.running(published, schema=SCHEMA)
     world.put(spec_of(fails_over=False))
     world.put(replace(published, project=project, name="proxy", mounts=()))
     with pytest.raises(CommandRejected, match="port 80"):
@@ -193,7 +188,7 @@ def test_earlier_revision_does_not_take_a_port_back_from_another_service(go_back
 @pytest.mark.parametrize("go_back", [roll_back, restore])
 @pytest.mark.parametrize("has_worked", [True, False])
 def test_earlier_revision_gets_the_held_ports_and_the_file_once_those_have_worked(go_back, has_worked):
-    world = FailoverWorld.running(spec_of(fails_over=False, image="redis:6", ports=["6379:6379"]), schema=5)
+    world = FailoverWorld.running(spec_of(fails_over=False, image="redis:6", ports=["6379:6379"]), schema=SCHEMA)
     world.run(30)
     later = spec_of(image="redis:7", ports=["6379:6379", "81:81"])
     world.put(replace(later, relayed_ports=(81, 6379), has_append_only_file=True))
@@ -210,7 +205,7 @@ def test_earlier_revision_gets_the_held_ports_and_the_file_once_those_have_worke
 
 def test_project_rollback_takes_a_port_back_from_the_new_service_that_it_stops():
     published = replace(spec_of(fails_over=False, ports=["80:80"]), relayed_ports=(80,))
-    world = FailoverWorld.running(published, schema=5)
+    world = FailoverWorld.running(published, schema=SCHEMA)
     world.run(30)
     world.put(spec_of(fails_over=False), replace(published, name="proxy", mounts=()))
 
@@ -278,7 +273,7 @@ def test_redis_keeps_its_file_without_failover_in_a_preview_and_after_a_removal(
     plain = spec_of(fails_over=False, image="redis")
     assert not with_append_only_setting(world.state, plain, None).has_append_only_file
 
-    adapted = FailoverWorld.running(replace(spec_of(image="redis"), has_append_only_file=True), schema=5)
+    adapted = FailoverWorld.running(replace(spec_of(image="redis"), has_append_only_file=True), schema=SCHEMA)
     state = adapted.state
     assert with_append_only_setting(state, plain, None).has_append_only_file
     assert with_append_only_setting(state, replace(plain, project="preview"), "shop").has_append_only_file
@@ -288,7 +283,7 @@ def test_redis_keeps_its_file_without_failover_in_a_preview_and_after_a_removal(
 
 
 def test_redis_gets_the_file_before_the_volumes_of_its_image_are_known():
-    world = FailoverWorld.running(schema=5)
+    world = FailoverWorld.running(schema=SCHEMA)
     unresolved = spec_of(image="redis:7", volumes=[])
     without_volume = with_pin(unresolved, ImagePin(digest=f"sha256:{'a' * 64}", origin=ImageOrigin(fingerprint="a")))
     assert not with_append_only_setting(world.state, without_volume, None).has_append_only_file

@@ -144,7 +144,6 @@ def test_forwarded_filter_keeps_only_its_project_and_cannot_widen_the_limit(proj
     world = with_team()
     world.deploy("shop--a", "shop", TEAM)
     identity = decode_identity(encode_identity(narrowed_caller(world.team, ProjectQuery(project=project)), 1))
-    assert identity.projects == ("shop",), "all that an older node reads"
     assert world.with_state(verify_identity(identity, "n-1", GRANT)).visible_projects == (project,)
 
     widened = world.with_state(verify_identity(replace(identity, only_project="blog"), "n-1", GRANT))

@@ -3,6 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
+from consensus.state.commands.base import SCHEMA
 from node.services.spec_adaptation import with_relayed_ports
 from node.services.updates.ways_in import gate_obstacles
 from orca.model.connectivity import with_network
@@ -18,7 +19,7 @@ ROUTES = (RouteSpec(domain="shop.example"),)
 
 @pytest.fixture
 def world():
-    return FailoverWorld.running(schema=6)
+    return FailoverWorld.running(schema=SCHEMA)
 
 
 def obstacles(world, spec):

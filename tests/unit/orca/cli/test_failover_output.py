@@ -5,6 +5,7 @@ from types import SimpleNamespace
 import pytest
 from msgspec.structs import replace
 
+from consensus.state.commands.base import SCHEMA
 from node.alerts.ask import data_answers
 from node.alerts.ask.fact_types import Facts
 from node.api.caller import Caller
@@ -45,7 +46,7 @@ async def deployed(world, client):
 
 
 def test_every_listing_shows_the_owner_the_lag_and_the_last_takeover():
-    world = FailoverWorld.running(schema=5)
+    world = FailoverWorld.running(schema=SCHEMA)
     world.lose("a")
     world.run(10)
     world.faults["b"] = {"behind_since_ms": {"n-c": world.at_ms - 12_000}}
@@ -73,7 +74,7 @@ def status_text(world, **reports):
 
 
 def test_status_shows_the_disk_wear_of_the_busiest_member_and_warns_of_nothing():
-    world = FailoverWorld.running(schema=5)
+    world = FailoverWorld.running(schema=SCHEMA)
     assert status_text(world) == "shop: failover protected; owner a; standbys b (current), c (current)"
 
     text = status_text(world, a={"daily_write_bytes": 20 * 2**30}, b={"daily_write_bytes": 30 * 2**30})
@@ -89,7 +90,7 @@ def test_status_shows_the_disk_wear_of_history():
 
 
 def test_status_names_a_long_snapshot_interval_and_does_not_take_it_for_a_problem():
-    world = FailoverWorld.running(app(failover=FailoverSpec(snapshot_every_s=600)), schema=5)
+    world = FailoverWorld.running(app(failover=FailoverSpec(snapshot_every_s=600)), schema=SCHEMA)
     text = status_text(world, a={"behind_since_ms": {"n-b": world.at_ms - 605_000}})
     assert text.endswith("c (current); unconfirmed writes are sent every 10m")
     assert "more than a minute behind" in status_text(world, a={"behind_since_ms": {"n-b": world.at_ms - 665_000}})
@@ -99,7 +100,7 @@ def test_status_names_a_long_snapshot_interval_and_does_not_take_it_for_a_proble
     ("delay", "effect"), [(HoldDelay.SLOW, "delayed responses"), (HoldDelay.TIMED_OUT, "failed requests with 504")]
 )
 def test_status_says_when_replication_delays_responses(delay, effect):
-    world = FailoverWorld.running(schema=5)
+    world = FailoverWorld.running(schema=SCHEMA)
     text = status_text(world, a={"delay": delay})
     assert text.startswith("shop: failover protected")
     assert f"! shop: replication has recently {effect}" in text
@@ -111,18 +112,20 @@ def test_status_says_when_replication_delays_responses(delay, effect):
 
 
 def test_copy_on_a_standby_is_not_listed_as_another_volume():
-    (volume,) = volumes(FailoverWorld.running(schema=5), {"n-a": {"shop/data": 5}, "n-b": {"shop/data": 5}}).volumes
+    (volume,) = volumes(
+        FailoverWorld.running(schema=SCHEMA), {"n-a": {"shop/data": 5}, "n-b": {"shop/data": 5}}
+    ).volumes
     assert [one.node_name for one in volume.locations] == ["a"]
 
 
 def test_limited_token_sees_no_other_project():
-    reply = FailoverWorld.running(schema=5).services()
+    reply = FailoverWorld.running(schema=SCHEMA).services()
     caller = Caller(actor="token:ci", origin="test", role=None, projects=("blog",))
     assert (seen_by(caller, (), reply).failover, len(reply.failover)) == ((), 1)
 
 
 def test_plan_shows_the_stop_and_a_member_without_room():
-    world = FailoverWorld.running(app(failover=None), schema=5)
+    world = FailoverWorld.running(app(failover=None), schema=SCHEMA)
     members = (
         PoolRoom(node_name="a", is_owner=True, room_bytes=2**31, free_bytes=2**30),
         PoolRoom(node_name="b", is_owner=False, room_bytes=2**20),
@@ -141,7 +144,7 @@ def test_plan_shows_the_stop_and_a_member_without_room():
 
 
 async def test_deploy_waits_for_protection_when_only_the_setting_changed(autojump_clock):
-    world = FailoverWorld.running(app(failover=None), schema=5)
+    world = FailoverWorld.running(app(failover=None), schema=SCHEMA)
     world.put(app())
     line, warnings = await deployed(world, PlanningClient(world))
     assert (line.startswith("shop is protected: if a fails, b "), warnings, world.group.is_protected) == (
@@ -152,7 +155,7 @@ async def test_deploy_waits_for_protection_when_only_the_setting_changed(autojum
 
 
 async def test_deploy_waits_for_standbys_that_are_still_creating_their_pools(autojump_clock):
-    world = FailoverWorld.running(schema=5)
+    world = FailoverWorld.running(schema=SCHEMA)
     protected = world.services()
     (view,) = protected.failover
     standbys = tuple(replace(one, has_data=False, problem="it has no copy of the project") for one in view.standbys)
@@ -169,14 +172,14 @@ async def test_deploy_waits_for_standbys_that_are_still_creating_their_pools(aut
 
 
 async def test_deploy_does_not_claim_protection_that_is_late_or_impossible(autojump_clock):
-    world = FailoverWorld.running(app(failover=None), schema=5)
+    world = FailoverWorld.running(app(failover=None), schema=SCHEMA)
     world.put(app())
     world.faults["a"] = {"change": None}
     assert await deployed(world, PlanningClient(world)) == (
         "shop is not protected yet: copying shop/data into the pool on a",
         ["shop is not protected yet; `orca status` shows when it is"],
     )
-    alone = FailoverWorld.running(app(failover=ALONE), nodes="a", schema=5)
+    alone = FailoverWorld.running(app(failover=ALONE), nodes="a", schema=SCHEMA)
     line, (warning, about_quorum) = await deployed(alone, PlanningClient(alone))
     assert "a takeover needs a quorum" in about_quorum
     assert (line, "no other node is available" in warning) == ("shop is not protected", True)
@@ -188,5 +191,5 @@ def test_ask_reports_the_standbys_or_gives_the_setting():
         question = SimpleNamespace(covers=lambda _: True, services=(), nodes=())
         return " ".join(one.text for one in data_answers.replication(question, facts))
 
-    assert "are on a and can fail over, with standbys on b, c" in answer(FailoverWorld.running(schema=5))
-    assert "`x-orca: {failover: true}`" in answer(FailoverWorld.running(app(failover=None), schema=5))
+    assert "are on a and can fail over, with standbys on b, c" in answer(FailoverWorld.running(schema=SCHEMA))
+    assert "`x-orca: {failover: true}`" in answer(FailoverWorld.running(app(failover=None), schema=SCHEMA))

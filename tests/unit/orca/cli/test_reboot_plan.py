@@ -20,7 +20,7 @@ from orca.model.core_api_view import NodeView
 from orca.model.node_loss_view import NodeLoss
 from orca.model.postgres import PostgresView
 
-MEMBER = NodeState(is_running=True, cluster="c-1", version="0.3.0", unit="orca.service")
+MEMBER = NodeState(is_running=True, cluster="c-1", version="0.6.0", unit="orca.service")
 
 
 def node(name, availability="active", **facts):
@@ -50,7 +50,7 @@ def loss(*impacts, keeps_quorum=True):
     [
         ({"is_running": False}, NotAvailableError),
         ({"cluster": "c-2"}, ConflictError),
-        ({"version": "0.2.0"}, ConflictError),
+        ({"version": "0.5.0"}, ConflictError),
         ({"unit": ""}, ConflictError),
     ],
 )

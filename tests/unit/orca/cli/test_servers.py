@@ -32,7 +32,7 @@ from orca.model.quorum_view import QuorumReply
 SURVEYS = {name: Survey(hostname=name) for name in "abc"}
 FRESH = NodeState()
 JOINING = NodeState(has_data=True, cluster="c-1")
-MEMBER = replace(JOINING, is_running=True, version="0.2.0", unit="orca.service", node="a")
+MEMBER = replace(JOINING, is_running=True, version="0.6.0", unit="orca.service", node="a")
 FOUNDING = NodeState(has_data=True, founded_for=(SURVEYS["a"].identity, SURVEYS["b"].identity))
 FOUNDER = replace(MEMBER, founded_for=FOUNDING.founded_for)
 
@@ -192,9 +192,9 @@ def test_settings_of_one_host_reach_no_other(tmp_path):
     ],
 )
 def test_upgrade_refuses_downgrades_and_unfit_hosts(change, error):
-    check_hosts({"a": MEMBER}, "0.2.0")
+    check_hosts({"a": MEMBER}, "0.6.0")
     with pytest.raises(error):
-        check_hosts({"a": MEMBER, "b": replace(MEMBER, **change)}, "0.2.0")
+        check_hosts({"a": MEMBER, "b": replace(MEMBER, **change)}, "0.6.0")
 
 
 def test_upgrade_needs_every_member():

@@ -10,6 +10,7 @@ from orca.cli.services.service_files import FileOptions, load_files
 from orca.errors import InvalidRequestError
 from orca.model.config_bundle import BUNDLE_BYTES_MAX, BundleEntry, EntryKind, decode_bundle, encode_bundle
 from orca.model.core_api_view import DeployRequest
+from orca.specs.file_loader import load_path
 from tests.support.node.latest_schema import Upgraded
 
 
@@ -59,12 +60,13 @@ def test_directory_is_shipped_with_a_warning(tmp_path):
 @pytest.mark.parametrize("case", ["local", "remote", "limited token", "was shipped", "was writable"])
 def test_settings_file_is_writable_where_that_is_possible_and_its_readers_follow(tmp_path, case):
     given = load(tmp_path, "./acme.json:/app/config.json", "./acme.json:/seen.json:ro")
+    unshipped = load_path(tmp_path).specs
     cluster = Upgraded.running()
-    cluster.put(*{"was shipped": given.specs, "was writable": given.unshipped_specs}.get(case, ()))
+    cluster.put(*{"was shipped": given.specs, "was writable": unshipped}.get(case, ()))
     files = () if case in {"remote", "was writable"} else (str(tmp_path / "acme.json"),)
     request = DeployRequest(specs=given.specs, host_binds=given.host_binds)
     chosen, warnings = choose_mounts(cluster.state, request, files, is_confined=case == "limited token")
-    assert chosen.specs == (given.unshipped_specs if case in {"local", "was writable"} else given.specs)
+    assert chosen.specs == (unshipped if case in {"local", "was writable"} else given.specs)
     assert len(given.warnings + warnings) == 1
 
 

@@ -3,12 +3,13 @@
 import msgspec
 import pytest
 
-from orca.commands.run_one_off import RUNS_KEPT, RunOptions, run_of, runs_to_prune
+from orca.commands.run_one_off import RunOptions, run_of, runs_to_prune
 from orca.errors import InvalidRequestError
 from orca.model.allocation import Phase
 from orca.model.core_api_view import RolloutState, ServiceView
 from orca.model.ids import BlobDigest, ProjectName, ServiceId, ServiceName
 from orca.model.job_derivation import ONE_OFF
+from orca.model.run_names import ONE_OFF_RUNS_KEPT
 from orca.model.spec import (
     ContainerImage,
     MountSpec,
@@ -85,7 +86,7 @@ def old_run(number: int, *, phase: Phase = Phase.COMPLETED, project: str = "defa
 
 
 def test_oldest_finished_runs_are_removed() -> None:
-    over = [old_run(number) for number in range(1, RUNS_KEPT + 3)]
+    over = [old_run(number) for number in range(1, ONE_OFF_RUNS_KEPT + 3)]
     others = [
         old_run(0, phase=Phase.RUNNING),
         old_run(0, project="shop"),

@@ -2,7 +2,6 @@
 
 import pytest
 
-from consensus.state.schema import schema_of_spec
 from orca.errors import InvalidSpecError
 from orca.model.healthcheck import Healthcheck
 from orca.model.ids import ServiceName
@@ -48,7 +47,7 @@ def test_healthcheck_keeps_what_the_file_sets_and_adds_no_probe(keys, check):
 )
 def test_extreme_timings_are_accepted_also_during_an_upgrade(timings):
     plain = without_lifecycle_options(web(f"healthcheck: {{test: a, {timings}}}"))
-    assert (schema_of_spec(plain), list(find_limit_faults(plain))) == (1, [])
+    assert list(find_limit_faults(plain)) == []
 
 
 @pytest.mark.parametrize(
@@ -107,7 +106,6 @@ def test_dependencies_keep_required_and_restart():
     loaded = load("restart: always, depends_on: {db: {required: false, restart: true}}", "db: {image: x}")
     (dependency,) = loaded.specs[0].depends_on
     assert (dependency.is_required, dependency.restarts, loaded.ignored) == (False, True, ())
-    assert [schema_of_spec(one) for one in (loaded.specs[0], without_lifecycle_options(loaded.specs[0]))] == [2, 1]
 
 
 @pytest.mark.parametrize(

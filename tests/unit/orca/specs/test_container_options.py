@@ -3,15 +3,13 @@
 import msgspec
 import pytest
 
-from consensus.state.schema import schema_of_spec
 from node.services.host_access_policy import _host_privileges
 from node.services.spec_diff import field_changes
 from orca.errors import InvalidSpecError
 from orca.model.connectivity import network_of, options_of, with_network, with_options
 from orca.model.container_options import ContainerOptions
 from orca.model.job_derivation import job_of
-from orca.model.options_for_older_nodes import without_newer_options
-from orca.model.spec import ServiceSpec, without_lifecycle_options
+from orca.model.spec import ServiceSpec
 from orca.specs.container_options import OPTIONS
 from orca.specs.project_validation import check_services
 from orca.specs.text_loader import load_text
@@ -126,23 +124,6 @@ def test_host_access_is_recognized(fields, top):
 def test_confined_options_are_not_host_access():
     fields = "security_opt: ['no-new-privileges:true'], pid: 'service:my_db', oom_score_adj: 5, gpus: [{count: 1}]"
     assert not list(_host_privileges(load(f"{fields}, networks: [n]", "networks: {n: {internal: true, name: shop_n}}")))
-
-
-def test_file_that_the_first_release_accepted_needs_no_upgrade():
-    fields = (
-        "container_name: c, tty: true, stdin_open: true, cpu_shares: 5, mem_reservation: 8m, oom_score_adj: 5, "
-        "annotations: [a=b], logging: {driver: syslog, options: {tag: x}}, links: [my_db], "
-        "networks: {n: {aliases: [x]}, default: {}}"
-    )
-    spec = load(fields, "networks: {n: {name: other, driver: macvlan, ipam: {config: [{subnet: 10.9.0.0/24}]}}}")
-    older = without_newer_options(without_lifecycle_options(spec))
-    assert (schema_of_spec(older), older.aliases) == (1, ("x", "c"))
-
-
-@pytest.mark.parametrize("fields", ["networks: [n]", "security_opt: [no-new-privileges]"])
-def test_protections_are_never_dropped_for_an_older_cluster(fields):
-    spec = load(fields, "networks: {n: {internal: true}}")
-    assert without_newer_options(spec) == spec
 
 
 def test_job_keeps_the_confinement_of_its_service_but_not_its_identity():

@@ -5,13 +5,11 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from consensus.state.schema import schema_of_spec
 from orca.errors import InvalidSpecError
 from orca.model.ids import ServiceName
 from orca.model.spec import MissedRun, OverlapPolicy, ScheduleSpec
 from orca.specs.cron_schedule import instant_of, latest_until, next_after, parse_cron, run_name
 from orca.specs.text_loader import load_text
-from tests.support.consensus.desired_state import make_spec
 
 BERLIN = ZoneInfo("Europe/Berlin")
 
@@ -52,29 +50,28 @@ def test_cron_fields_select_the_expected_times(cron: str, expected: list[str]) -
 
 
 @pytest.mark.parametrize(
-    ("cron", "same_as", "schema"),
+    ("cron", "same_as"),
     [
-        ("@midnight", "0 0 * * *", 2),
-        (" @ANNUALLY ", "0 0 1 1 *", 2),
-        ("0 0 * * sat-sun", "0 0 * * 6,0", 2),
-        ("0 0 * * MON-SUN ", "0 0 * * 0-6", 2),
-        ("0 0 * * Fri-Sun,tue", "0 0 * * 5,6,0,2", 2),
-        ("0 0 * * wed,6-0", "0 0 * * 3,6,0", 2),
-        ("0 0 * * mon-sun/2", "0 0 * * 1,3,5,0", 2),
-        ("0 0 * * tue-sun/2", "0 0 * * 2,4,6", 2),
-        ("0 0 * * 7-sun", "0 0 * * 0", 2),
-        ("0 0 * * 6-7", "0 0 * * 6,0", 1),
-        ("0 0 * * sat-7", "0 0 * * 6,0", 1),
-        ("0 0 * * sun-sun", "0 0 * * 0", 1),
-        ("0-0 0 * * 00-0,1-05", "0 0 * * 0-5", 1),
-        ("0 0 * * sun-tue", "0 0 * * 0,1,2", 1),
-        ("@yearly", "0 0 1 1 *", 1),
+        ("@midnight", "0 0 * * *"),
+        (" @ANNUALLY ", "0 0 1 1 *"),
+        ("0 0 * * sat-sun", "0 0 * * 6,0"),
+        ("0 0 * * MON-SUN ", "0 0 * * 0-6"),
+        ("0 0 * * Fri-Sun,tue", "0 0 * * 5,6,0,2"),
+        ("0 0 * * wed,6-0", "0 0 * * 3,6,0"),
+        ("0 0 * * mon-sun/2", "0 0 * * 1,3,5,0"),
+        ("0 0 * * tue-sun/2", "0 0 * * 2,4,6"),
+        ("0 0 * * 7-sun", "0 0 * * 0"),
+        ("0 0 * * 6-7", "0 0 * * 6,0"),
+        ("0 0 * * sat-7", "0 0 * * 6,0"),
+        ("0 0 * * sun-sun", "0 0 * * 0"),
+        ("0-0 0 * * 00-0,1-05", "0 0 * * 0-5"),
+        ("0 0 * * sun-tue", "0 0 * * 0,1,2"),
+        ("@yearly", "0 0 1 1 *"),
     ],
 )
-def test_crontab_forms_are_accepted_once_every_node_can_run_them(cron: str, same_as: str, schema: int) -> None:
-    """crontab(5) of cronie. Schema 1 is what release 0.1.0 parses."""
+def test_crontab_forms_are_accepted(cron: str, same_as: str) -> None:
+    """crontab(5) of cronie."""
     assert parse_cron(cron) == parse_cron(same_as)
-    assert schema_of_spec(make_spec("job", schedule=ScheduleSpec(cron=cron))) == schema
 
 
 def test_nonexistent_dst_time_shifts_forward_by_the_gap() -> None:

@@ -4,7 +4,6 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from consensus.state.schema import schema_of_spec
 from node.services.spec_diff import field_changes
 from orca.errors import InvalidSpecError
 from orca.model.failover import HELD_METHODS, FailoverSpec, HistorySpec
@@ -155,8 +154,7 @@ def test_toml_is_read_exported_and_compared():
 def test_route_inherits_or_overrides_hold(ingress, route, expected):
     spec = toml(own=f'ingress = {{ {ingress} }}\nroutes = [{{ path = "/a", {route} }}]')
     assert spec.routes[0].rules.held_methods == expected
-    assert (inexact_fields(spec), schema_of_spec(spec)) == ((), 4)
-    assert schema_of_spec(toml(own="ingress = { hold = true }")) == 1
+    assert inexact_fields(spec) == ()
 
 
 def test_snapshot_interval_is_inherited_exported_and_compared():
@@ -167,15 +165,13 @@ def test_snapshot_interval_is_inherited_exported_and_compared():
     after = toml('failover = { standbys = 1, snapshot_every = "10m" }')
     assert load_text(export_specs([after]), filename="service.toml").specs == (after,)
     assert [change.key for change in field_changes(before, after)] == ["failover.snapshot_every_s"]
-    assert (schema_of_spec(before), schema_of_spec(after)) == (4, 5)
 
 
-def test_default_snapshot_interval_is_never_encoded_for_a_node_that_would_reject_it():
+def test_default_snapshot_interval_is_never_encoded():
     from_file = toml('failover = { snapshot_every = "2s" }')
     from_request = msgspec.json.decode('{"snapshot_every_s": 2}', type=FailoverSpec)
     changed_back = replace(FailoverSpec(snapshot_every_s=60), snapshot_every_s=float("2"))
 
-    assert schema_of_spec(from_file) == 4
     for setting in (from_file.failover, from_request, changed_back):
         assert b"snapshot_every" not in msgspec.msgpack.encode(setting)
 

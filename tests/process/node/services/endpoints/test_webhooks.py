@@ -7,6 +7,7 @@ import pytest
 
 from consensus.state.cluster import Outcome
 from consensus.state.commands import CreateApiToken
+from consensus.state.commands.base import SCHEMA
 from orca.model.ids import RequestId
 from orca.model.roles_and_ca_states import ApiRole
 from orca.model.spec import RouteSpec
@@ -63,8 +64,8 @@ async def test_rejected_or_repeated_create_sets_no_secret(served: Served) -> Non
     [("", "", ""), ("shop", "", "shop"), ("", "shop", "shop"), ("bank shop", "blog shop", "shop")],
 )
 async def test_enabled_webhook_exceeds_neither_its_own_limits_nor_the_callers(served, own, callers, limits):
-    served.state.schema = 6
-    served.state.nodes = {key: msgspec.structs.replace(node, schema=6) for key, node in served.state.nodes.items()}
+    served.state.schema = SCHEMA
+    served.state.nodes = {key: msgspec.structs.replace(node, schema=SCHEMA) for key, node in served.state.nodes.items()}
     served.state.webhooks[HOOK.id] = msgspec.structs.replace(HOOK, is_disabled=True, projects=tuple(own.split()))
     assert (await served.call("blog", "POST", "shop/enable")).status == 404
 
@@ -85,10 +86,3 @@ async def test_limited_token_neither_learns_nor_uses_what_other_projects_have(se
     assert b"*.example" in unknown.body
     assert b"shop" not in unknown.body
     assert b"none of your services" in (await served.call("blog", "PUT", "new", domain=HOOK.domain)).body
-
-
-@pytest.mark.parametrize("setting", [{"rehearse": True}, {"poll_s": 60}, {"directory": "app"}])
-async def test_setting_is_refused_while_a_node_would_ignore_it(served: Served, setting) -> None:
-    reply = await served.call("shop", "PUT", "new", domain=HOOK.domain, **setting)
-    assert b"once every node is upgraded" in reply.body
-    assert served.control.secrets.values == {HOOK.secret: b"first"}

@@ -7,8 +7,8 @@ import structlog.testing
 import trio
 from msgspec.structs import replace
 
+from consensus.state.commands.base import SCHEMA
 from consensus.state.records import WebhookRecord
-from consensus.state.schema_gates import SchemaGate
 from node.core.proposer import Proposer
 from node.services.git import webhook_deployer
 from node.services.git.fetch_and_deploy import check_source, push_options
@@ -95,7 +95,7 @@ async def test_poll_tries_each_head_once_and_reports_an_outage_once(tmp_path, mo
     with_secret = cluster_with(HOOK.secret).state
     world.state.secrets, world.state.data_keys = with_secret.secrets, with_secret.data_keys
     world.state.nodes.update(with_secret.nodes)
-    world.state.schema = SchemaGate.WEBHOOK_SOURCES
+    world.state.schema = SCHEMA
     world.state.nodes = {key: replace(node, schema=world.state.schema) for key, node in world.state.nodes.items()}
     world.state.webhooks[HOOK.id] = replace(HOOK, credentials=None)
     head, deployed, events = "good", [], []

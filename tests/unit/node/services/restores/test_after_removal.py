@@ -101,7 +101,3 @@ async def test_a_time_after_the_removal_is_told_the_time_before_it():
     with pytest.raises(NotFoundError) as raised:
         await world.plan_restore(at_ms=world.at_ms)
     assert "volumes were deleted before then; `--at " in raised.value.hint
-
-
-async def test_the_history_ends_with_the_volumes_until_every_node_is_upgraded():
-    assert (await taken_down(schema=4)).state.failover == {}

@@ -34,9 +34,8 @@ def restored(world):
     return [source.volume for source in world.restore.sources]
 
 
-@pytest.mark.parametrize("schema", [4, 5])
-async def test_one_volume_returns_without_the_others_or_the_code(schema):
-    world = released(schema=schema)
+async def test_one_volume_returns_without_the_others_or_the_code():
+    world = released()
     assert (await world.plan_restore(before_release=0, volume="data")).skipped == ("shop/db",)
     await world.complete(before_release=0, volume="data")
     assert (restored(world), world.running_code()) == (["shop/data"], {"web": "2", "db": None})

@@ -277,13 +277,6 @@ def test_control_is_restarted_before_its_baseline_is_taken(world):
     assert actions[-4:] == [Action.STOP_SERVICES, Action.WATCH_FILES, Action.RESUME_SERVICES, Action.RECORD_BASELINE]
 
 
-def test_update_uses_nothing_new_until_every_node_is_upgraded():
-    world = UpdateWorld.running(version(1), version(1, "db", volume="rows"), schema=6)
-    world.begin_update(version(2))
-    world.go_to(UpdatePhase.DONE)
-    assert (world.update.unchanged, world.update.control) == ((), None)
-
-
 @pytest.mark.parametrize("phase", [*BEFORE_THE_GATE, *BEHIND_THE_GATE])
 def test_user_can_cancel_an_update_until_the_gate_shuts(world, phase):
     world.go_to(phase)
