@@ -90,17 +90,6 @@ async def connect(name: str, port: int, guard: Guard) -> trio.SocketStream:
     return await trio.open_tcp_stream(str(last), port)
 
 
-def connect_blocking(name: str, port: int, guard: Guard, timeout_s: float) -> socket.socket:
-    """Like `connect`, for a thread."""
-    *others, last = allowed_addresses(name, port, guard)
-    for address in others:
-        try:
-            return socket.create_connection((str(address), port), ATTEMPT_S)
-        except OSError:
-            continue
-    return socket.create_connection((str(last), port), timeout_s)
-
-
 def _lookups() -> trio.CapacityLimiter:
     """Projects choose the names, so their slow lookups must not take the node's other threads."""
     try:

@@ -12,7 +12,7 @@ import msgspec
 
 from orca.client.credentials import Credentials
 from orca.client.node_discovery import NodeAddress, parse_address
-from orca.errors import UNREADABLE, ErrorEnvelope, RateLimitedError, UnauthorizedError
+from orca.errors import UNREADABLE, ErrorEnvelope, PeerProtocolError, RateLimitedError, UnauthorizedError
 
 HTTPS_PORT: Final = 443
 PROBE_S: Final = 3.0
@@ -39,8 +39,10 @@ def resolve_address(text: str, ca_file: str) -> NodeAddress:
 @functools.cache
 def _serves_api(host: str, ca_file: str) -> bool:
     """Return whether port 443 of `host` asks for an API token. No token is sent."""
-    import http.client
+    import socket
     import ssl
+
+    from orca.client.synchronous_reads import exchange
 
     context = Credentials(ca_file=ca_file).tls()
     if not ca_file:
@@ -48,18 +50,14 @@ def _serves_api(host: str, ca_file: str) -> bool:
         context.check_hostname = False
         context.verify_mode = ssl.CERT_NONE
 
-    connection = http.client.HTTPSConnection(host, HTTPS_PORT, timeout=PROBE_S, context=context)
     try:
-        connection.request("GET", "/v1/session")
-        with connection.getresponse() as response:
-            body = response.read(_BODY_BYTES_MAX)
-    except (OSError, UnicodeError, http.client.HTTPException):
-        return False
-    finally:
-        connection.close()
-
-    try:
-        code = msgspec.json.decode(body, type=ErrorEnvelope).error.code
-    except UNREADABLE:
+        with (
+            socket.create_connection((host, HTTPS_PORT), PROBE_S) as plain,
+            context.wrap_socket(plain, server_hostname=host) as connection,
+        ):
+            headers = (("host", host.encode("idna").decode()),)
+            response = exchange(connection, "GET", "/v1/session", headers, PROBE_S, _BODY_BYTES_MAX)
+        code = msgspec.json.decode(response.body, type=ErrorEnvelope).error.code
+    except (OSError, UnicodeError, PeerProtocolError, *UNREADABLE):
         return False
     return code in {UnauthorizedError.code, RateLimitedError.code}

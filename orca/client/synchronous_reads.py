@@ -1,12 +1,13 @@
 """Read-only API calls without an event loop, using one blocking connection per call.
 
 For simple commands, importing trio would take longer than everything else. The calls are `async` to match the full
-client, but they never suspend, so they need no loop.
+client, but they never suspend, so they need no loop. They use h11 directly, because importing httpcore imports trio.
 """
 
 import os
 import socket
 import time
+from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 import h11
@@ -69,17 +70,15 @@ class BlockingReader:
             connection = self._connect()
         except OSError as error:
             raise unreachable(self._address, reason_of(error)) from error
-        deadline = time.monotonic() + self._timeout_s
+        headers = (("host", self._address.authority), *self._credentials.headers)
         with connection:
             try:
-                answer = self._exchange(connection, method, target, deadline)
+                answer = exchange(connection, method, target, headers, self._timeout_s)
             except TimeoutError as error:
                 why = f"no response within {self._timeout_s:g} s"
                 raise lost(self._address, why, is_write=False) from error
             except OSError as error:
                 raise lost(self._address, reason_of(error), is_write=False) from error
-            except h11.RemoteProtocolError as error:
-                raise PeerProtocolError(f"the response is not valid HTTP/1.1: {error}") from error
         if answer.status >= 400:
             raise decode_error(answer.status, answer.body, f"{method} {target}")
         return answer
@@ -109,32 +108,44 @@ class BlockingReader:
             raise
         return connection
 
-    def _exchange(self, connection: socket.socket, method: str, target: str, deadline: float) -> _Response:
-        parser = h11.Connection(h11.CLIENT, max_incomplete_event_size=_HEAD_BYTES_MAX)
-        fields = [("host", self._address.authority), ("connection", "close"), *self._credentials.headers]
-        fields.append(USER_AGENT)
-        request = parser.send(h11.Request(method=method, target=target, headers=fields)) or b""
-        connection.settimeout(_left(deadline))
-        connection.sendall(request + (parser.send(h11.EndOfMessage()) or b""))
-        status, size = 0, 0
-        pieces: list[bytes] = []
-        while True:
+
+def exchange(
+    connection: socket.socket,
+    method: str,
+    target: str,
+    headers: Sequence[tuple[str, str]],
+    timeout_s: float,
+    bytes_max: int = RESPONSE_BYTES_MAX,
+) -> _Response:
+    """Make the only request of `connection`. Raises OSError or PeerProtocolError."""
+    deadline = time.monotonic() + timeout_s
+    parser = h11.Connection(h11.CLIENT, max_incomplete_event_size=_HEAD_BYTES_MAX)
+    fields = [*headers, ("connection", "close"), USER_AGENT]
+    request = parser.send(h11.Request(method=method, target=target, headers=fields)) or b""
+    connection.settimeout(_left(deadline))
+    connection.sendall(request + (parser.send(h11.EndOfMessage()) or b""))
+    status, size = 0, 0
+    pieces: list[bytes] = []
+    while True:
+        try:
             event = parser.next_event()
-            if event is h11.NEED_DATA:
-                connection.settimeout(_left(deadline))
-                data = connection.recv(_RECEIVE_BYTES)
-                if not data and not status:
-                    raise ConnectionResetError("the connection was closed before a response")
-                parser.receive_data(data)
-            elif isinstance(event, h11.Response):
-                status = event.status_code
-            elif isinstance(event, h11.Data):
-                pieces.append(bytes(event.data))
-                size += len(event.data)
-                if size > RESPONSE_BYTES_MAX:
-                    raise PeerProtocolError(f"the response is larger than {RESPONSE_BYTES_MAX} bytes")
-            elif isinstance(event, h11.EndOfMessage):
-                return _Response(status, b"".join(pieces))
+        except h11.RemoteProtocolError as error:
+            raise PeerProtocolError(f"the response is not valid HTTP/1.1: {error}") from error
+        if event is h11.NEED_DATA:
+            connection.settimeout(_left(deadline))
+            data = connection.recv(_RECEIVE_BYTES)
+            if not data and not status:
+                raise ConnectionResetError("the connection was closed before a response")
+            parser.receive_data(data)
+        elif isinstance(event, h11.Response):
+            status = event.status_code
+        elif isinstance(event, h11.Data):
+            pieces.append(bytes(event.data))
+            size += len(event.data)
+            if size > bytes_max:
+                raise PeerProtocolError(f"the response is larger than {bytes_max} bytes")
+        elif isinstance(event, h11.EndOfMessage):
+            return _Response(status, b"".join(pieces))
 
 
 def plain_reads(

@@ -10,6 +10,14 @@ from orca.http import Connect
 HANDSHAKE_S: Final = 5.0
 
 
+class HandshakeError(ConnectionError):
+    """The server does not speak TLS, or is not trusted. `reason` is OpenSSL's name for the failure."""
+
+    def __init__(self, cause: BaseException | None) -> None:
+        self.reason = getattr(cause, "reason", None) or "the connection was closed"
+        super().__init__(f"TLS failed: {cause if isinstance(cause, ssl.SSLError) else self.reason}")
+
+
 def tls_connector(connect: Connect, context: ssl.SSLContext, host: str) -> Connect:
     """Wrap the connections of `connect` in TLS. A failed handshake raises OSError with the reason."""
 
@@ -24,10 +32,7 @@ def tls_connector(connect: Connect, context: ssl.SSLContext, host: str) -> Conne
             raise TimeoutError(f"no TLS handshake within {HANDSHAKE_S:g} s") from error
         except trio.BrokenResourceError as error:
             await trio.aclose_forcefully(plain)
-            cause = error.__cause__
-            raise ConnectionError(
-                f"TLS failed: {cause if isinstance(cause, ssl.SSLError) else 'the connection was closed'}"
-            ) from error
+            raise HandshakeError(error.__cause__) from error
         except BaseException:
             await trio.aclose_forcefully(plain)
             raise

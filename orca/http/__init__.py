@@ -1,4 +1,4 @@
-"""HTTP/1.1 client and server on trio streams. h11 does the parsing; this package adds limits and timeouts.
+"""HTTP/1.1 client and server on trio streams. h11 and httpcore do the protocol; this adds limits and timeouts.
 
 The server (`serve_http`) runs one task per connection. It reads the request head, calls the handler and writes its
 `Response`, `StreamResponse` or `Upgrade`. Every wait has a timeout (`HttpLimits`): idle connections are closed, slow
@@ -11,15 +11,17 @@ A client disconnect does not cancel a handler, so a change that has started alwa
 starts once the request body has been read, so a streaming handler must read it. Up to 64 KiB of pipelined requests are
 buffered during a stream.
 
-The client (`HttpClient`) keeps a few idle connections. Its exceptions tell the caller whether a retry is safe: OSError
-if it could not connect (nothing was sent), `trio.BrokenResourceError` if the connection broke after the request
-started, `trio.TooSlowError` on timeout, and `PeerProtocolError` for an invalid or oversized response.
+The client (`HttpClient`) keeps a few idle connections, each an `HttpConnection`. Their exceptions tell the caller
+whether a retry is safe: OSError if it could not connect (nothing was sent), `trio.BrokenResourceError` if the
+connection broke after the request started, `trio.TooSlowError` on timeout, and `PeerProtocolError` for an invalid or
+oversized response. httpcore limits a response head to 100 KiB.
 
 Deliberately unsupported: TLS (the mesh and the proxy have their own), compression, ranges, cookies, redirects and the
 `Date` header.
 """
 
-from orca.http.client import HttpClient, HttpReply, HttpStream
+from orca.http.client import HttpClient, HttpReply
+from orca.http.connection import CutOffError, HttpConnection, HttpStream
 from orca.http.connectors_and_listeners import Connect, listen_unix, tcp_connector, unix_connector
 from orca.http.messages import (
     Headers,
@@ -35,8 +37,10 @@ from orca.http.server import serve_http
 
 __all__ = [
     "Connect",
+    "CutOffError",
     "Headers",
     "HttpClient",
+    "HttpConnection",
     "HttpLimits",
     "HttpReply",
     "HttpStream",

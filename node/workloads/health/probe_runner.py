@@ -11,7 +11,6 @@ from contextlib import suppress
 from functools import partial
 from typing import Final, TypeAlias, assert_never
 
-import h11
 import msgspec
 import structlog
 import trio
@@ -25,7 +24,8 @@ from node.workloads.health.host_header import LOCALHOST, HostHeaders, may_reject
 from node.workloads.health.machine import EXPLAIN_AFTER_S, PORT_PROBE, HealthMonitor, HealthTransition, ProbeKind
 from node.workloads.health.probe_selection import ProbeSet
 from orca.clock_rng_ids import Clock
-from orca.errors import OrcaError
+from orca.errors import OrcaError, PeerProtocolError
+from orca.http import CutOffError, HttpConnection
 from orca.model.allocation import Endpoint
 from orca.model.ids import AllocationId
 from orca.model.listener import Listener, listeners_note
@@ -34,7 +34,6 @@ from orca.model.units import Instant
 
 _log = structlog.get_logger("orca.health")
 
-_HEAD_BYTES_MAX: Final = 64 * 1024
 _OUTPUT_BYTES_MAX: Final = 4096
 _DETAIL_CHARACTERS_MAX: Final = 200
 _CONCURRENT_PROBES_MAX: Final = 64
@@ -223,10 +222,8 @@ async def _attempt(
         detail = f"{subject}: {_describe_os_error(error)}"
         if detail.endswith(os.strerror(errno.ECONNREFUSED)):
             return _Refused(ok=False, detail=detail)
-    except trio.BrokenResourceError:
+    except trio.BrokenResourceError:  # as nginx does for an unknown Host with `return 444`
         return _Rejected(ok=False, detail=f"{subject} closed the connection")
-    except h11.RemoteProtocolError as error:
-        return _ResultWithOutput(ok=False, detail=f"{subject} sent an invalid HTTP response", words=str(error))
     except OrcaError as error:
         detail = error.message
     except Exception as error:  # noqa: BLE001 - a failing probe must not stop the monitoring
@@ -292,35 +289,18 @@ async def _check_http(check: HttpCheck, endpoints: Sequence[Endpoint], main_port
     endpoint = _find(endpoints, port)
     if endpoint is None:
         return _no_endpoint(port)
-    headers = [("Host", check.host or LOCALHOST), ("User-Agent", "orca-health"), ("Accept", "*/*")]
-    pilot = h11.Connection(h11.CLIENT, max_incomplete_event_size=_HEAD_BYTES_MAX)
-    try:
-        request = h11.Request(method="GET", target=check.path, headers=[*headers, ("Connection", "close")])
-    except h11.LocalProtocolError as error:
-        return CheckResult(ok=False, detail=f"GET :{port}{check.path} is not a valid request: {error}")
-    stream = await connect_to_replica(endpoint.host, endpoint.host_port)
-    try:
-        await stream.send_all(pilot.send(request) + pilot.send(h11.EndOfMessage()))
-        status = (await read_response(stream, pilot)).status_code
-    finally:
-        stream.socket.close()
+    host = ("Host", check.host or LOCALHOST)
+    headers = (host, ("User-Agent", "orca-health"), ("Accept", "*/*"), ("Connection", "close"))
+    subject = _subject(check, main_port)
+    async with HttpConnection(await connect_to_replica(endpoint.host, endpoint.host_port)) as connection:
+        try:
+            status = (await connection.send("GET", check.path, headers)).status
+        except ValueError as error:
+            return CheckResult(ok=False, detail=f"{subject} is not a valid request: {error}")
+        except (PeerProtocolError, CutOffError) as error:
+            return _ResultWithOutput(ok=False, detail=f"{subject} sent an invalid HTTP response", words=str(error))
     outcome = _Rejected if may_reject_host(status) else CheckResult
     return outcome(ok=200 <= status <= 399, detail=f"HTTP {status} from :{port}{check.path}")
-
-
-async def read_response(stream: trio.SocketStream, pilot: h11.Connection) -> h11.Response:
-    """Return the head of the final response without reading its body."""
-    while True:
-        event = pilot.next_event()
-        if event is h11.NEED_DATA:
-            received = await stream.receive_some(4096)
-            if not received and not pilot.trailing_data[0]:
-                raise trio.BrokenResourceError  # as nginx does for an unknown Host with `return 444`
-            pilot.receive_data(received)
-        elif isinstance(event, h11.Response):
-            return event
-        elif not isinstance(event, h11.InformationalResponse):
-            raise h11.RemoteProtocolError("the connection closed without a response")
 
 
 async def _check_exec(check: ExecCheck, exec_: ExecCall | None) -> CheckResult:

@@ -4,25 +4,24 @@ from contextlib import suppress
 from typing import Final
 from urllib.parse import urljoin, urlsplit, urlunsplit
 
-import h11
 import trio
 
 from node.core.replica_connection import connect_to_replica
-from node.workloads.health.probe_runner import read_response
 from node.workloads.inspection.messages import Page
+from orca.errors import PeerProtocolError
+from orca.http import HttpConnection, HttpStream
 from orca.model.allocation import Endpoint
 from orca.model.updates.findings import PageFinding
 
 TIMEOUT_S: Final = 30.0
 """The first request after a start is often slow."""
 _REDIRECTS_MAX: Final = 5
-_HEAD_BYTES_MAX: Final = 64 * 1024
 _LOCATION_MAX: Final = 300
 
 
 async def fetch_page(endpoint: Endpoint, page: Page) -> PageFinding:
     """Return how the replica at `endpoint` responds. No other address is ever called."""
-    with trio.move_on_after(TIMEOUT_S), suppress(OSError, ValueError, trio.BrokenResourceError, h11.ProtocolError):
+    with trio.move_on_after(TIMEOUT_S), suppress(OSError, ValueError, trio.BrokenResourceError, PeerProtocolError):
         return await _follow(endpoint, page)
     return PageFinding(status=0)
 
@@ -33,11 +32,11 @@ async def _follow(endpoint: Endpoint, page: Page) -> PageFinding:
     location = ""
     for _ in range(_REDIRECTS_MAX):
         response = await _get(endpoint, url)
-        target = dict(response.headers).get(b"location")
-        if target is None or not 300 <= response.status_code < 400:
+        target = response.header("location")
+        if target is None or not 300 <= response.status < 400:
             break
 
-        url = urljoin(url, target.decode("latin-1"))
+        url = urljoin(url, target)
         parts = urlsplit(url)
         is_same_host = parts.netloc == page.host
         # The query and the parameters of a path usually have a session or a nonce.
@@ -45,22 +44,17 @@ async def _follow(endpoint: Endpoint, page: Page) -> PageFinding:
         location = path if is_same_host else f"{parts.hostname}{path}"
         if not is_same_host or page.prefix is None or not path.startswith(page.prefix):
             break
-    return PageFinding(status=response.status_code, location=location[:_LOCATION_MAX])
+    return PageFinding(status=response.status, location=location[:_LOCATION_MAX])
 
 
-async def _get(endpoint: Endpoint, url: str) -> h11.Response:
+async def _get(endpoint: Endpoint, url: str) -> HttpStream:
     parts = urlsplit(url)
-    headers = [
+    headers = (
         ("Host", parts.netloc),
         ("X-Forwarded-Proto", parts.scheme),
         ("User-Agent", "orca-update"),
         ("Accept", "text/html,*/*"),
         ("Connection", "close"),
-    ]
-    request = h11.Request(method="GET", target=urlunsplit(("", "", parts.path, parts.query, "")), headers=headers)
-    connection = h11.Connection(h11.CLIENT, max_incomplete_event_size=_HEAD_BYTES_MAX)
-
-    stream = await connect_to_replica(endpoint.host, endpoint.host_port)
-    with stream.socket:
-        await stream.send_all(connection.send(request) + connection.send(h11.EndOfMessage()))
-        return await read_response(stream, connection)
+    )
+    async with HttpConnection(await connect_to_replica(endpoint.host, endpoint.host_port)) as connection:
+        return await connection.send("GET", urlunsplit(("", "", parts.path, parts.query, "")), headers)

@@ -1,6 +1,5 @@
 """A demo node: a child process with free ports and a temporary directory."""
 
-import http.client
 import os
 import shlex
 import shutil
@@ -16,7 +15,8 @@ import trio
 
 from orca.cli.demos.ports import free_port
 from orca.client import NodeAddress, open_client
-from orca.errors import NodeUnreachableError, NotAvailableError, OrcaError
+from orca.errors import NodeUnreachableError, NotAvailableError, OrcaError, PeerProtocolError
+from orca.http import Connect, HttpClient, HttpReply, tcp_connector
 from orca.model.image_reference import HOLD_REGISTRY
 
 UP_S_MAX: Final = 180.0
@@ -124,21 +124,8 @@ class DemoNode:
 
     async def request(self, host: str, path: str) -> str:
         """GET `path` through the proxy and return the body. Raises NodeUnreachableError unless the status is 200."""
-        return await trio.to_thread.run_sync(self._request, host, path, abandon_on_cancel=True)
-
-    def _request(self, host: str, path: str) -> str:
-        connection = http.client.HTTPConnection("127.0.0.1", self.http_port, timeout=_REQUEST_S_MAX)
-        try:
-            connection.request("GET", path, headers={"Host": host})
-            answer = connection.getresponse()
-            body = answer.read(65536).decode(errors="replace")
-        except (OSError, http.client.HTTPException) as error:
-            raise NodeUnreachableError(f"cannot reach the proxy: {error}") from error
-        finally:
-            connection.close()
-        if answer.status != 200:
-            raise NodeUnreachableError(f"the proxy returned {answer.status} {answer.reason}")
-        return body.strip()
+        response = await proxy_get(tcp_connector("127.0.0.1", self.http_port), host, path)
+        return response.body.decode(errors="replace").strip()
 
     async def request_with_retry(self, host: str, path: str, deadline_s: float) -> str:
         """Retry `request` until it succeeds. Raises NotAvailableError after `deadline_s`."""
@@ -198,3 +185,15 @@ def removal_command(nodes: Sequence[DemoNode]) -> str:
     running = " ".join(f"/proc/{pid}/cmdline" for pid in pids)  # unlike `kill -0`, this does not count a zombie
     directories = shlex.join(str(node.directory) for node in nodes)
     return f"kill {' '.join(pids)}; while grep -qs . {running}; do sleep 0.1; done; rm -r {directories}"
+
+
+async def proxy_get(connect: Connect, host: str, path: str, status: int = 200) -> HttpReply:
+    """GET `path` from a node's proxy. Raises NodeUnreachableError unless the response has `status`."""
+    client = HttpClient(connect, host=host, idle_connections_max=0)
+    try:
+        response = await client.request("GET", path, timeout_s=_REQUEST_S_MAX)
+    except (OSError, trio.BrokenResourceError, trio.TooSlowError, PeerProtocolError) as error:
+        raise NodeUnreachableError(f"cannot reach the proxy: {str(error) or 'it timed out'}") from error
+    if response.status != status:
+        raise NodeUnreachableError(f"the proxy returned status {response.status}")
+    return response

@@ -3,22 +3,21 @@
 The demo prints the equivalent `curl` commands but uses Python's TLS client, trusting only that CA.
 """
 
-import http.client
-import socket
 import ssl
 import time
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, cast
 
 import trio
 
-from orca.cli.demos.node import DemoNode
+from orca.cli.demos.node import DemoNode, proxy_get
 from orca.cli.demos.steps import HEAL_S_MAX, Demo
+from orca.client.tls import HandshakeError, tls_connector
 from orca.errors import NodeUnreachableError, NotAvailableError
+from orca.http import tcp_connector
 
 HOST: Final = "hello.internal"
 UNKNOWN: Final = "nobody.internal"
-_REQUEST_S_MAX: Final = 5.0
 _TOML: Final = """\
 [[service]]
 name = "hello"
@@ -88,10 +87,10 @@ class TlsDemo(Demo):
 
     async def _check_rejections(self, ca: Path) -> None:
         """Check the HTTPS redirect and the rejection of unknown names. Raises NotAvailableError on failure."""
-        location = await trio.to_thread.run_sync(_redirect_location, self.node.http_port)
+        location = await _redirect_location(self.node.http_port)
         self.say("Requesting the service over plain HTTP", "bold")
         self.say(f"  redirected to {location or '(nowhere)'}", "green" if location else "red")
-        refusal = await trio.to_thread.run_sync(_tls_error, self.node, ca, UNKNOWN)
+        refusal = await _tls_error(self.node, ca, UNKNOWN)
         self.say(f"Requesting {UNKNOWN}, which has no route", "bold")
         self.say(f"  rejected: {refusal}" if refusal else "  served", "green" if refusal else "red")
         self.result |= {"redirected_to": location, "refused": refusal}
@@ -105,52 +104,42 @@ async def _get_with_retry(node: DemoNode, ca: Path) -> dict[str, Any]:
     with trio.move_on_after(HEAL_S_MAX):
         while True:
             try:
-                return await trio.to_thread.run_sync(_https_get, node, ca, HOST, abandon_on_cancel=True)
+                return await _https_get(node, ca, HOST)
             except NodeUnreachableError as error:
                 why = error.message
             await trio.sleep(0.05)
     raise NotAvailableError(f"no response from https://{HOST} after {HEAL_S_MAX:g} s: {why}")
 
 
-def _https_get(node: DemoNode, ca: Path, host: str) -> dict[str, Any]:
-    """GET over TLS and return the connection details and body. Blocks. Raises NodeUnreachableError."""
+async def _https_get(node: DemoNode, ca: Path, host: str) -> dict[str, Any]:
+    """GET over TLS and return the connection details and body. Raises NodeUnreachableError."""
     context = ssl.create_default_context(cafile=str(ca))
-    try:
-        with (
-            socket.create_connection(("127.0.0.1", node.https_port), timeout=_REQUEST_S_MAX) as bare,
-            context.wrap_socket(bare, server_hostname=host) as tls,
-        ):
-            tls.sendall(f"GET /hello HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n".encode())
-            answer = http.client.HTTPResponse(tls)
-            answer.begin()
-            shown: dict[str, Any] = dict(tls.getpeercert() or {})
-            said = {"version": tls.version(), "cipher": (tls.cipher() or ("none",))[0]}
-            names = [value for _, value in shown.get("subjectAltName", ())]
-            body = answer.read(65536).decode(errors="replace").strip()
-    except (OSError, http.client.HTTPException) as error:
-        raise NodeUnreachableError(f"cannot reach the proxy over TLS: {error}") from error
-    if answer.status != 200:
-        raise NodeUnreachableError(f"the proxy returned {answer.status} {answer.reason}")
-    return {**said, "names": names, "until": shown.get("notAfter", ""), "body": body}
+    details: dict[str, Any] = {}
+
+    async def connect() -> trio.abc.Stream:
+        stream: Any = await tls_connector(tcp_connector("127.0.0.1", node.https_port), context, host)()
+        certificate = stream.getpeercert()
+        names = [value for _, value in certificate["subjectAltName"]]
+        details.update(version=stream.version(), cipher=stream.cipher()[0], names=names, until=certificate["notAfter"])
+        return cast("trio.abc.Stream", stream)
+
+    response = await proxy_get(connect, host, "/hello")
+    return details | {"body": response.body.decode(errors="replace").strip()}
 
 
-def _tls_error(node: DemoNode, ca: Path, host: str) -> str:
-    """Return the TLS error for `host`, or an empty string if the request succeeds. Blocks."""
+async def _tls_error(node: DemoNode, ca: Path, host: str) -> str:
+    """Return the TLS error for `host`, or an empty string if the request succeeds."""
     try:
-        _https_get(node, ca, host)
+        await _https_get(node, ca, host)
     except NodeUnreachableError as error:
-        return str(getattr(error.__cause__, "reason", "") or error.message)
+        return error.__cause__.reason if isinstance(error.__cause__, HandshakeError) else error.message
     return ""
 
 
-def _redirect_location(port: int) -> str:
-    """Return the redirect target of a plain HTTP request, or an empty string. Blocks."""
-    connection = http.client.HTTPConnection("127.0.0.1", port, timeout=_REQUEST_S_MAX)
+async def _redirect_location(port: int) -> str:
+    """Return the location of the 308 response to a plain request, or an empty string."""
     try:
-        connection.request("GET", "/hello", headers={"Host": HOST})
-        answer = connection.getresponse()
-        return answer.getheader("location", "") if answer.status == 308 else ""
-    except (OSError, http.client.HTTPException):
+        response = await proxy_get(tcp_connector("127.0.0.1", port), HOST, "/hello", status=308)
+    except NodeUnreachableError:
         return ""
-    finally:
-        connection.close()
+    return response.header("location") or ""

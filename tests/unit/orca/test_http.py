@@ -407,3 +407,45 @@ async def test_early_rejection_of_a_long_body_is_read() -> None:
         assert (await client.request("POST", "/", body=Long())).status == 413
     async with client_of(partial(serve_http, handler=refuse)) as (client, _):
         assert (await client.request("POST", "/", body=b"x" * 100)).status == 413
+
+
+async def one_piece_then_silence(stream: trio.abc.Stream) -> None:
+    await stream.receive_some()
+    await stream.send_all(b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n3\r\none\r\n")
+    await trio.sleep_forever()
+
+
+async def test_read_after_a_timeout_does_not_pass_for_the_end_of_the_body(autojump_clock) -> None:
+    async with client_of(one_piece_then_silence) as (client, _), client.stream("GET", "/") as response:
+        pieces = response.chunks(idle_timeout_s=5)
+        assert await anext(pieces) == b"one"
+        with pytest.raises(trio.TooSlowError):
+            await anext(pieces)
+        with pytest.raises(trio.BrokenResourceError):
+            await anext(pieces)
+
+
+async def test_connection_with_an_unfinished_response_is_not_reused() -> None:
+    async with client_of(one_piece_then_silence) as (client, server):
+        for _ in range(2):
+            async with client.stream("GET", "/") as response:
+                assert await response.receive() == b"one"
+        assert server.connections == 2
+
+
+async def test_timeout_covers_a_head_that_trickles_but_not_a_slow_source_of_the_body(autojump_clock) -> None:
+    async def trickle(stream: trio.abc.Stream) -> None:
+        while True:
+            await stream.send_all(b"HTTP/1.1 103 Early Hints\r\n\r\n")
+            await trio.sleep(1)
+
+    async def slow_body() -> AsyncIterator[bytes]:
+        yield b"one"
+        await trio.sleep(100)
+
+    async with client_of(trickle) as (client, _):
+        began = trio.current_time()
+        with pytest.raises(trio.TooSlowError):
+            async with client.stream("POST", "/", body=slow_body(), timeout_s=3):
+                pass
+        assert trio.current_time() - began == pytest.approx(103)
