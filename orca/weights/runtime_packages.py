@@ -24,7 +24,7 @@ REQUIREMENTS: Final = {
     "huggingface_hub": "huggingface-hub>=2.8,<3",
     "llama_cpp": "llama-cpp-python>=0.3.38",
 }
-"""The `ai` extra, by module. A client of release 0.5.0 runs `install_requirements` with these on its servers."""
+"""The `ai` extra, by module."""
 _PLATFORMS: Final = {("Linux", "x86_64"): "linux-64", ("Linux", "aarch64"): "linux-aarch64"}
 _OWNER_HINT: Final = "run this as the owner of that environment, with free space and access to a package index"
 

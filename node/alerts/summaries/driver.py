@@ -21,8 +21,9 @@ from node.alerts.summaries.prompt import Prompt
 from orca.client.stream_parser import SseParser
 from orca.client.tls import tls_connector
 from orca.config import SummarySection
-from orca.errors import NotAvailableError, PeerProtocolError
+from orca.errors import InvalidRequestError, NotAvailableError, PeerProtocolError
 from orca.http import Connect, HttpClient, HttpStream, tcp_connector
+from orca.text import read_text_file
 from orca.version import VERSION
 
 BODY_BYTES_MAX: Final = 256 * 1024
@@ -99,9 +100,9 @@ class EndpointWriter:
         if not self._config.key_file:
             return ""
         try:
-            key = (await trio.Path(self._config.key_file).read_text(encoding="utf-8-sig")).strip()
-        except (OSError, UnicodeDecodeError) as error:
-            raise NotAvailableError(f"cannot read key file {self._config.key_file}: {error}") from error
+            key = (await trio.to_thread.run_sync(read_text_file, self._config.key_file)).strip()
+        except InvalidRequestError as error:
+            raise NotAvailableError(f"invalid key file: {error.message}") from error
         if not (key.isascii() and key.isprintable()):
             raise NotAvailableError(f"invalid key file {self._config.key_file}: expected one line of printable ASCII")
         return key

@@ -3,11 +3,13 @@
 import math
 from typing import Final
 
+from orca.backoff import Backoff
+
 RECHECK_S: Final = (30.0, 300.0)
 """The first look after a change catches a former leader's late request, which Hetzner may need 17 s to carry
 out. Later ones catch manual edits.
 """
-BACKOFF_S_MAX: Final = 60.0
+_RETRY: Final = Backoff(first_s=1.0, max_s=60.0)
 RATE_LIMIT_S_MAX: Final = 900.0
 
 
@@ -17,7 +19,7 @@ class UpdateSchedule:
     def __init__(self) -> None:
         self._goal: object = None
         self._due_at = self._not_before = -math.inf
-        self._backoff_s = 0.5
+        self._failures = 0
 
     def is_due(self, goal: object, now: float) -> bool:
         """Return whether to update the zone now."""
@@ -26,10 +28,12 @@ class UpdateSchedule:
     def succeeded(self, goal: object, now: float) -> None:
         """Record that the zone matches `goal`."""
         self._due_at = now + RECHECK_S[goal == self._goal]
-        self._goal, self._backoff_s = goal, 0.5
+        self._goal = goal
+        self._failures = 0
 
     def failed(self, goal: object, now: float, retry_s: float = 0.0) -> None:
         """Record a failed attempt. `retry_s` is the pause that the provider demands."""
-        self._goal, self._backoff_s = goal, min(self._backoff_s * 2, BACKOFF_S_MAX)
-        self._due_at = now + self._backoff_s
+        self._goal = goal
+        self._due_at = now + _RETRY.delay_s(self._failures)
+        self._failures += 1
         self._not_before = now + min(max(1.0, retry_s), RATE_LIMIT_S_MAX)

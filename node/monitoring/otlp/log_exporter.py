@@ -6,6 +6,7 @@ import structlog
 import trio
 
 from node.core.log_export_queue import LogExportQueue
+from orca.backoff import Backoff
 
 if TYPE_CHECKING:
     from node.monitoring.otlp.sdk_adapter import Collector
@@ -15,6 +16,7 @@ SEND_BYTES: Final = 2**20
 """The most that is sent every `SEND_S`, which bounds the time spent on encoding."""
 ATTEMPTS_MAX: Final = 6
 """Lines that a collector never accepts, for example for their age, must not hold up the rest."""
+_RETRY: Final = Backoff(first_s=2 * SEND_S, max_s=30.0)
 _log = structlog.get_logger("orca.telemetry")
 
 
@@ -25,7 +27,8 @@ async def export_logs(queue: LogExportQueue, collector: "Collector") -> None:
         if not (batches := queue.take(SEND_BYTES)):
             continue
         for attempt in range(ATTEMPTS_MAX):
-            await trio.sleep(SEND_S * (2**attempt - 1))
+            if attempt:
+                await trio.sleep(_RETRY.delay_s(attempt - 1))
             if await trio.to_thread.run_sync(collector.send_logs, batches, abandon_on_cancel=True):
                 queue.count("sent", batches)
                 break
