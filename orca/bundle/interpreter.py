@@ -18,6 +18,7 @@ import requests
 from orca.bundle.archive import Archive
 from orca.bundle.lock import NODE_PLATFORMS, PYTHON, SITE_PACKAGES, Pins
 from orca.errors import NotAvailableError
+from orca.host_trust import trust_host_authorities
 
 if sys.version_info >= (3, 14):
     from compression import zstd
@@ -111,6 +112,7 @@ def _download(name: str, hashes: tuple[str, ...]) -> bytes:
         if url.startswith("file:"):
             content = Path(unquote(urlsplit(url).path)).read_bytes()
         else:
+            trust_host_authorities()
             response = requests.get(url, timeout=_SILENCE_S)
             response.raise_for_status()
             content = response.content

@@ -1,6 +1,5 @@
 """Send a message through a child process."""
 
-import sys
 from typing import Final
 
 import msgspec
@@ -10,6 +9,7 @@ from node.alerts.notifications.templates import Message
 from node.core.redaction import quotable
 from orca.child_processes import last_line, run_program
 from orca.errors import UNREADABLE, NotAvailableError, NotDeliveredError
+from orca.host_trust import library_command
 
 SEND_S: Final = 30.0
 """The child process is killed if it has not responded within this time."""
@@ -21,7 +21,7 @@ async def send_message(address: str, message: Message) -> None:
     errand = SendRequest(
         address=address, title=message.title, body=message.body, kind=message.kind, identity=message.identity
     )
-    command = [sys.executable, "-m", "node.alerts.notifications.sender_process"]
+    command = library_command("node.alerts.notifications.sender_process")
     try:
         done = await run_program(command, stdin=msgspec.json.encode(errand), limit_s=SEND_S)
     except TimeoutError:

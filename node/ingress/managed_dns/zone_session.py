@@ -1,6 +1,5 @@
 """Read and change a zone through a provider process."""
 
-import sys
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from typing import Final
@@ -21,6 +20,7 @@ from node.ingress.managed_dns.messages import (
 )
 from orca.child_processes import helper_process
 from orca.errors import NotAvailableError
+from orca.host_trust import library_command
 from orca.model.public_address import DnsAccount
 
 CALL_S: Final = 40.0
@@ -82,7 +82,7 @@ class ZoneSession:
 async def zone_session() -> AsyncIterator[ZoneSession]:
     """Start a provider process, and kill it on exit. Raises NotAvailableError."""
     async with helper_process(
-        [sys.executable, "-m", "node.ingress.managed_dns.provider_process"],
+        library_command("node.ingress.managed_dns.provider_process"),
         start_error=lambda reason: NotAvailableError(f"cannot start the DNS provider process: {reason}"),
     ) as process:
         yield ZoneSession(process)

@@ -30,6 +30,7 @@ from prometheus_client.core import Metric
 
 from node.core.log_export_queue import ExportBatch
 from node.core.trace_spans import Span
+from orca.host_trust import trust_host_authorities
 from orca.model.ids import split_service_id
 from orca.model.run_names import owner_of
 from orca.version import VERSION
@@ -43,6 +44,7 @@ class Collector:
     """A client for the collector at `url`, such as http://host:4318. Every call blocks for up to `timeout_s`."""
 
     def __init__(self, url: str, headers: dict[str, str], node: str, node_id: str, *, timeout_s: float) -> None:
+        trust_host_authorities()
         names = {"service.name": "orca", "service.version": VERSION, "host.name": node, "service.instance.id": node_id}
         self._resource = Resource(names)
         base = url.rstrip("/")
