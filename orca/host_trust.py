@@ -27,7 +27,7 @@ def trust_host_authorities() -> None:
     import certifi
 
     paths = ssl.get_default_verify_paths()
-    if paths.cafile is None and paths.capath is None:
+    if not (paths.cafile or paths.capath):
         return  # a host that has no authorities, where the executable uses certifi's too
     load = ssl.SSLContext.load_verify_locations
 

@@ -140,7 +140,9 @@ def _proxy_for(url: str) -> SplitResult | None:
     from requests import utils  # unlike urllib, it understands the networks in NO_PROXY
 
     proxy = utils.select_proxy(url, utils.get_environ_proxies(url))
-    return urlsplit(utils.prepend_scheme_if_needed(proxy, "http")) if proxy else None
+    if not proxy:
+        return None
+    return urlsplit(proxy if "://" in proxy else f"http://{proxy}")
 
 
 async def _tunnel(proxy: SplitResult, host: str, port: int, timeout_s: float) -> trio.abc.Stream:
