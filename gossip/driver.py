@@ -16,7 +16,7 @@ from typing import Final, Protocol
 
 import trio
 
-from gossip.effects import IoEffect, OpenStream, ReplyStream, SendDatagram
+from gossip.effects import OpenStream, ReplyStream, SendDatagram
 from gossip.events import (
     DatagramReceived,
     DropCounted,
@@ -372,6 +372,3 @@ def _to_address(name: tuple[object, ...]) -> Address:
     """Convert a socket name to an address, dropping scope and flow, and unmapping IPv4-mapped addresses."""
     host = str(name[0]).partition("%")[0]
     return Address(host.removeprefix("::ffff:") if "." in host else host, int(str(name[1])))
-
-
-__all__ = ["GossipDriver", "GossipSockets", "IoEffect", "Machine", "open_sockets", "resolve_seed", "split_host_port"]

@@ -323,5 +323,3 @@ def _read_node(fields: Fields) -> PushPullNode:
 
 
 _STATES: Final = frozenset(map(int, WireState))
-
-__all__ = ["COMPRESS", "StreamReader", "encode_stream"]

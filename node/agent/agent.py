@@ -202,8 +202,7 @@ class Agent:
             for feature in features:
                 start_supervised(nursery, context.record, feature.early_tasks)
             await nursery.start(cluster.replica.run)
-            await cluster.dial_back.check_at_start()  # before anything publishes this node's facts
-            await cluster.clones.check_registration(cluster.addresses.mesh)
+            await cluster.check_at_start()  # before anything publishes this node's facts or touches a replica
             nursery.start_soon(cluster.clones.watch)
             context.record(EventKind.NODE_STARTED, f"{context.identity.name} started")
             await web_ports.settle()

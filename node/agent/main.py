@@ -5,7 +5,8 @@ import resource
 import signal
 import socket
 import sys
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -15,6 +16,7 @@ import trio
 
 from node.agent.agent import Agent
 from node.agent.host_address import HostAddress
+from node.agent.migrations import migrate
 from node.agent.reload import finish_connections_in_child, reap_predecessors, reexec
 from node.agent.systemd_notify import notifier
 from node.cluster.pki.setup import StartupTrust
@@ -83,10 +85,7 @@ async def join_node(config: NodeConfig, join: JoinOptions) -> None:
     from node.cluster.pki.join_client import join_cluster
 
     configure_logging(config.log_format)
-    with (
-        DataDirectory.open(data_dir_of(config)) as directory,
-        Environment.open(directory, map_bytes_max=config.store.map_bytes_max) as environment,
-    ):
+    with _open_data_directory(config) as (directory, environment):
         name = config.name or socket.gethostname()
         if read_identity(environment) is None:
             prepare_role(config, directory.path, is_new=True)
@@ -98,10 +97,7 @@ async def restore_node(config: NodeConfig, restore: RestoreOptions) -> None:
     from node.app_data.backups.restore import restore_cluster
 
     configure_logging(config.log_format)
-    with (
-        DataDirectory.open(data_dir_of(config)) as directory,
-        Environment.open(directory, map_bytes_max=config.store.map_bytes_max) as environment,
-    ):
+    with _open_data_directory(config) as (directory, environment):
         name = config.name or socket.gethostname()
         await restore_cluster(config, restore, directory, environment, SystemClock(), SystemIds(), name)
 
@@ -154,6 +150,17 @@ def data_dir_of(config: NodeConfig) -> Path:
     return Path(config.data_dir).absolute() if config.data_dir else default_data_dir(os.environ)
 
 
+@contextmanager
+def _open_data_directory(config: NodeConfig) -> Iterator[tuple[DataDirectory, Environment]]:
+    """Lock the data directory, open its store, and bring both into today's format."""
+    with (
+        DataDirectory.open(data_dir_of(config)) as directory,
+        Environment.open(directory, map_bytes_max=config.store.map_bytes_max) as environment,
+    ):
+        migrate(directory, environment, config, SystemClock())
+        yield directory, environment
+
+
 async def serve_node(
     config: NodeConfig,
     *,
@@ -169,10 +176,7 @@ async def serve_node(
     restores one from a backup. A reload needs `proxy_nursery`, in which the proxy outlives the rest of the node; it is
     cancelled at the end.
     """
-    with (
-        DataDirectory.open(data_dir_of(config)) as directory,
-        Environment.open(directory, map_bytes_max=config.store.map_bytes_max) as environment,
-    ):
+    with _open_data_directory(config) as (directory, environment):
         clock, ids = SystemClock(), SystemIds()
         name = config.name or socket.gethostname()
         config = prepare_role(config, directory.path, is_new=read_identity(environment) is None)

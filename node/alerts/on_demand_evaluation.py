@@ -145,7 +145,7 @@ class AlertQueries:
         peers = self.events.peers
 
         async def read(node: NodeId) -> None:
-            with suppress(OrcaError):  # it is down, or of an older release
+            with suppress(OrcaError):  # it is down
                 async with peers.client(node, caller) as client:
                     kept.extend((await client.alerts(is_kept=True)).alerts)
 

@@ -48,6 +48,7 @@ from node.cluster.replication.voter_controller import VoterController
 from node.cluster.secrets import Secrets
 from node.cluster.sso.operations import SingleSignOn
 from node.cluster.store_monitor import monitor_store
+from node.cluster.upgrade_check import check_peer_releases
 from node.cluster.witness_role import become_witness, wanted_role
 from node.core.callback_hooks import Hook
 from node.core.listen_addresses import join_host_port
@@ -227,6 +228,13 @@ class ClusterServices:
         self.addresses = NodeAddresses(
             mesh=join_host_port(mesh.host, mesh.port), gossip="" if self.membership.is_delegated else str(gossip)
         )
+
+    async def check_at_start(self) -> None:
+        """Run the checks that need the replayed state. Raises ConflictError beside too old nodes, and on a clone."""
+        join_peers = (peer.node for peer in self.trust.started.own.peers)
+        await check_peer_releases(self.mesh, self.replica.state, join_peers)
+        await self.dial_back.check_at_start()
+        await self.clones.check_registration(self.addresses.mesh)
 
     def go_live(self) -> None:
         """Publish this node and act on the state, now that the log is replayed."""

@@ -1,8 +1,8 @@
 """Events before they are stored, and the identity of those that several nodes record. No I/O.
 
 Every node records the events that follow from a log entry or from gossip. Their *fingerprint* lets readers show such an
-event once and start one job for it. Release 0.1.0 has no such field and hashes the message instead, so the fingerprint
-is that same hash over the text of 0.1.0, which `Wording` keeps beside the current text.
+event once and start one job for it. Nodes of two releases must compute the same one, and stored run names contain it.
+So it is a hash over the text that the event was first released with, which `Wording` keeps beside the current text.
 """
 
 import zlib

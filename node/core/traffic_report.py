@@ -42,7 +42,7 @@ class TrafficReport(msgspec.Struct, frozen=True, kw_only=True):
 class Rejection(msgspec.Struct, frozen=True):
     """A path that used to work and now gets `status`. It has `share` of its service's requests.
 
-    `at_s` is the time of its last rejection, counted as in `RecentRequests`. Older nodes do not report it.
+    `at_s` is the time of its last rejection, counted as in `RecentRequests`.
     """
 
     path: str

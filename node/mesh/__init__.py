@@ -6,6 +6,8 @@ Nothing that a peer claims about itself is trusted. The dialer verifies that it 
 joining nodes (`orca-join/1`), which have no certificate yet and go to the join handler with limits on bytes, time and
 concurrency. So do the probes of `node.cluster.pki.clone_detection`.
 
+**Releases.** A connection carries nothing until the peer is known to run a supported release (`release_check`).
+
 **Streams.** A node opens a stream for a `Purpose`, and the peer's handler for that purpose serves it: Raft messages,
 the committed log for non-voters, blobs, images, node facts that gossip cannot carry
 (`node.cluster.membership.serf_backend`), forwarded API calls and proxy tunnels. `session` multiplexes streams as a

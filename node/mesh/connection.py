@@ -6,6 +6,7 @@ from typing import Final, Protocol, assert_never
 import structlog
 import trio
 
+from node.mesh.release_check import AMBIGUOUS_VERSION, is_too_old, too_old_error
 from node.mesh.session import (
     Accepted,
     Arrived,
@@ -68,7 +69,11 @@ class ConnectionWatcher(Protocol):
         ...
 
     def established(self, connection: "Connection") -> None:
-        """Handle a completed HELLO exchange."""
+        """Handle a completed HELLO exchange with a peer of a supported release."""
+        ...
+
+    def too_old(self, connection: "Connection") -> None:
+        """Handle a connection that is about to be closed because of the peer's release."""
         ...
 
     def measured(self, connection: "Connection") -> None:
@@ -244,8 +249,10 @@ class Connection:
         match effect:
             case Established(version=version, boot=boot):
                 self.version, self.boot = version, boot
-                self._watcher.established(self)
-                self.settled.set()
+                if version > AMBIGUOUS_VERSION:
+                    self._admit()
+                elif self._nursery is not None:
+                    self._nursery.start_soon(self._check_release)
             case RoundTrip():
                 self._watcher.measured(self)
             case Draining():
@@ -260,6 +267,24 @@ class Connection:
                     self._nursery.cancel_scope.cancel()
             case _:
                 assert_never(effect)
+
+    def _admit(self) -> None:
+        self._watcher.established(self)
+        self.settled.set()
+
+    async def _check_release(self) -> None:
+        """Admit the peer unless it is too old. Until then, no other stream is opened or served."""
+        try:
+            must_refuse = await is_too_old(self.open(Purpose.SEED))
+        except OrcaError as error:
+            self.fail(error)
+            return
+
+        if must_refuse:
+            self._watcher.too_old(self)
+            self.close(too_old_error(self.peer))
+        elif self.error is None:
+            self._admit()
 
     def _end_urgent(self) -> None:
         """Release the Raft stream so that messages move to another connection."""
@@ -279,6 +304,10 @@ class Connection:
     async def _serve(self, serve: Serve, stream: MeshStream, subject: bytes) -> None:
         """Run the handler for one incoming stream; its errors abort only that stream."""
         try:
+            if not self.settled.is_set():
+                await self.settled.wait()
+                if self.error is not None:
+                    return
             await serve(self.peer, stream, subject)
         except OrcaError as error:
             _log.debug("mesh stream failed", peer=self.peer, reason=error.message)
@@ -367,6 +396,3 @@ class Connection:
                 await trio.lowlevel.wait_readable(self._pipe.socket)
         except OrcaError:
             return  # already disconnected
-
-
-__all__: Final = ["Connection", "ConnectionWatcher", "Serve", "UrgentSource", "now"]

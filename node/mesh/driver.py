@@ -18,6 +18,7 @@ from node.mesh.connection_limits import AddressRates, PendingConnections
 from node.mesh.credentials_interface import JOIN_ALPN, MESH_ALPN, Credentials
 from node.mesh.length_prefixed_stream import FrameStream
 from node.mesh.peer import Peer, RaftLink
+from node.mesh.release_check import too_old_error
 from node.mesh.session import Limits
 from node.mesh.session.control_messages import BOOT_BYTES
 from node.mesh.stream_purpose import Purpose
@@ -48,6 +49,8 @@ JOIN_BYTES_MAX: Final = 256 * 1024
 TICK_S: Final = 1.0
 REMOVED_RETRY_S: Final = 60.0
 """Minimum interval between dials once this node has been removed from the cluster."""
+TOO_OLD_RETRY_S: Final = 10.0
+"""How long a peer that is too old is refused unasked. It would otherwise reconnect, and log that, without a pause."""
 RECHECK_S: Final = 30.0
 """Interval for detecting certificates that expire on an open connection."""
 
@@ -142,6 +145,8 @@ class Mesh:
         """Called just before `removed`, with the peer that reported it."""
         self._removal: RemovedError | None = None
         self._quiet_until = -math.inf
+        self.too_old_at: dict[NodeId, float] = {}
+        """The peers whose release is too old, and when that was last checked."""
 
     async def run(
         self,
@@ -273,6 +278,8 @@ class Mesh:
         """Dial `to` and return an established connection. The caller sets the deadline."""
         if self._removal is not None and now() < self._quiet_until:
             raise RemovedError(self._removal.message)
+        if self._is_known_too_old(to):
+            raise too_old_error(to)
         address = self._address_of(to)
         if address is None:
             raise NodeUnreachableError(f"the address of {to} is currently unknown")
@@ -296,6 +303,9 @@ class Mesh:
         if connection.error is not None:
             raise type(connection.error)(f"{to} at {address.host}:{address.port}: {connection.error.message}")
         return connection
+
+    def _is_known_too_old(self, peer: NodeId) -> bool:
+        return now() < self.too_old_at.get(peer, -math.inf) + TOO_OLD_RETRY_S
 
     def _check_reached(self, wanted: NodeId, pipe: TlsPipe) -> None:
         """Raise unless the peer's certificate belongs to `wanted`."""
@@ -324,8 +334,15 @@ class Mesh:
         return self._servers.get(purpose)
 
     def established(self, connection: Connection) -> None:
-        """Handle a completed HELLO exchange."""
+        """Handle a completed HELLO exchange with a peer of a supported release."""
+        self.too_old_at.pop(connection.peer, None)
         self._peer(connection.peer).adopt(connection)
+
+    def too_old(self, connection: Connection) -> None:
+        """Handle a connection that is about to be closed because of the peer's release."""
+        if connection.peer not in self.too_old_at:
+            _log.error("rejected peer", reason=too_old_error(connection.peer).message)
+        self.too_old_at[connection.peer] = now()
 
     def measured(self, connection: Connection) -> None:
         """Handle a ping reply."""
@@ -408,6 +425,8 @@ class Mesh:
             self.counters.forbidden += 1
             _log.warning("rejected peer", address=host, reason=refusal.message)
             connection.close(refusal)
+        elif self._is_known_too_old(node):
+            connection.close(too_old_error(node))
         await self._run_connection(connection)
 
     async def _serve_join(self, pipe: TlsPipe, host: str) -> None:

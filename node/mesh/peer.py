@@ -218,6 +218,3 @@ class RaftLink:
             await self._peer.wait_connected()  # an incoming connection ends the backoff
         self._waiting.clear()
         self._waiting_bytes = 0
-
-
-__all__: Final = ["CONNECT_TIMEOUT_S", "LINK_MESSAGES_MAX", "Peer", "RaftLink"]

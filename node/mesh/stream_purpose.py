@@ -12,7 +12,6 @@ class Purpose(enum.Enum):
     RAFT = "raft"
     INTENT = "intent"
     CONTENT = "content"
-    IMAGE = "image"
     PINNED_IMAGE = "pinned_image"
     STANDING = "standing"
     API = "api"
@@ -55,7 +54,6 @@ _PRIORITIES: Final = {
     Purpose.LEASES: Priority.URGENT,
     Purpose.FLOATING_IP: Priority.URGENT,
     Purpose.CONTENT: Priority.BULK,
-    Purpose.IMAGE: Priority.BULK,
     Purpose.BACKUP: Priority.BULK,
     Purpose.VOLUME: Priority.BULK,
     Purpose.SNAPSHOT: Priority.BULK,

@@ -116,7 +116,6 @@ class EventQueries:
             merged = merge_pages(pages.values(), cursor, query.limit)
         return EventsReply(
             observation=observation,
-            # An older node ignores the project filter of a token.
             events=tuple(event for event in merged.events if _is_visible(caller, event)),
             last_sequence=pages[observation.observer].last_sequence,
             earlier=merged.earlier,

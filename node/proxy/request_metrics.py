@@ -21,9 +21,6 @@ FAILING_PATHS_MAX: Final = 16
 ACCEPTED_PATHS_MAX: Final = 64
 _METHOD_BYTES_MAX: Final = 16
 _TARGET_CHARACTERS_MAX: Final = 200
-_BUCKET_MIDDLES_S: Final = tuple(
-    (low + high) / 2 for low, high in zip((0.0, *BOUNDS_S), (*BOUNDS_S, 2 * BOUNDS_S[-1]), strict=True)
-)
 
 
 def latency_of(slot: int) -> float:
@@ -54,14 +51,6 @@ class ServiceTraffic(msgspec.Struct, kw_only=True):
     rejected_paths: dict[str, int] = {}
     rejection_statuses: dict[str, int] = {}
     """The number of 4xx responses for those same paths, and the last such status."""
-
-    def __post_init__(self) -> None:
-        """Estimate `latencies` in the report of a worker from an older release, which has only buckets."""
-        for route in self.routes.values():
-            if not route.latencies:
-                counts = (route.buckets[0] + route.responses - sum(route.buckets), *route.buckets[1:])
-                slots = (bisect_left(LATENCY_BOUNDS_S, one) for one in _BUCKET_MIDDLES_S)
-                route.latencies = {slot: count for slot, count in zip(slots, counts, strict=True) if count}
 
     @property
     def responses(self) -> int:

@@ -9,7 +9,7 @@ A single thread performs the writes in order, so the event loop never waits for 
 
 import secrets
 import threading
-from pathlib import Path
+from collections.abc import Callable
 from typing import Final
 
 import msgspec
@@ -26,8 +26,6 @@ from consensus.log_store_interface import (
     assert_truncation,
 )
 from node.store.checksums import add_checksum, verify_checksum
-from node.store.integrity_check import encode_schema
-from node.store.legacy_raft_log import LmdbLog
 from node.store.lmdb_environment import Environment
 from node.store.raft_log_file import ID_BYTES, LogFile, encode_change
 from node.store.transaction import Database, WriteView
@@ -64,14 +62,14 @@ class FileLogStore:
 
     @classmethod
     def open(cls, environment: Environment) -> "FileLogStore":
-        """Open the log that belongs to `environment`, migrating a legacy log out of LMDB.
+        """Open the log that belongs to `environment`, creating an empty one for a new store.
 
         Raises `StoreCorruptError` if it is corrupt or from another node, or `StoreFullError` if it cannot be created.
         """
         path = environment.data_path.parent / FILE_NAME
         record = environment.read(lambda view: view.get(Database.RAFT, _FILE_ID))
         if record is None:
-            file = _make_file(environment, path)
+            file = create_log_file(environment, LoadedLog())
         else:
             what = f"the id of the log in {environment.data_path}"
             file = LogFile.open(path, verify_checksum(record, what, salt=_FILE_ID))
@@ -225,15 +223,21 @@ def _size_of(loaded: LoadedLog) -> int:
     return snapshot + sum(len(entry.payload) + _ENTRY_BYTES for entry in loaded.entries)
 
 
-def _make_file(environment: Environment, path: Path) -> LogFile:
-    """Create the log file from any legacy log, then record its id and delete the legacy log in one commit."""
+def has_log_file(environment: Environment) -> bool:
+    """Return whether the store names a log file."""
+    return environment.read(lambda view: view.get(Database.RAFT, _FILE_ID)) is not None
+
+
+def create_log_file(
+    environment: Environment, loaded: LoadedLog, along_with: Callable[[WriteView], None] = lambda _view: None
+) -> LogFile:
+    """Create a log file that holds `loaded`. Then record its id in the store, in one commit `along_with` a write."""
     file_id = secrets.token_bytes(ID_BYTES)
-    file = LogFile.create(path, file_id, LmdbLog(environment).load())
+    file = LogFile.create(environment.data_path.parent / FILE_NAME, file_id, loaded)
 
-    def settle(view: WriteView) -> None:
+    def record_id(view: WriteView) -> None:
         view.put(Database.RAFT, _FILE_ID, add_checksum(file_id, salt=_FILE_ID))
-        view.put(Database.META, b"schema", encode_schema())
-        LmdbLog.forget(view)
+        along_with(view)
 
-    environment.write_blocking(settle)
+    environment.write_blocking(record_id)
     return file

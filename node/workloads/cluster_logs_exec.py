@@ -151,7 +151,6 @@ class ClusterReplicas:
                 missing = [_unknown(one, problem) for one in others[node] if one.is_started]
                 found.update({one.allocation: one for one in missing})
             else:
-                # An older node ignores the project filter of a token.
                 found.update({view.allocation: view for view in reply.stats if caller.can_access_service(view.service)})
 
         async with trio.open_nursery() as nursery:

@@ -328,7 +328,6 @@ class ReplicaRunner:
 
 
 def _oom_kill_draft(replica: Allocation) -> EventDraft:
-    # Older nodes and clients cannot decode a new kind of event, but they accept a new metric.
     return EventDraft(
         kind=EventKind.FIGURE_EXCEEDED,
         message=f"{display_name(replica.service)}.{replica.slot + 1}: a child process was OOM-killed",

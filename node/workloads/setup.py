@@ -18,7 +18,6 @@ from node.app_data.volumes.previous_writers import PreviousWriters
 from node.app_data.volumes.seeding import Seeder
 from node.app_data.volumes.transfer.context import TransferContext
 from node.app_data.volumes.volume_monitor import VolumeMonitor
-from node.cluster.replication.legacy_image_sharing import share_images
 from node.cluster.setup import ClusterServices
 from node.core.egress import Egress
 from node.core.supervisor import Tasks
@@ -39,7 +38,7 @@ from node.workloads.inspection.inspector import Inspector
 from node.workloads.local_logs_exec import LocalAllocations
 from node.workloads.log_archive.local_search import LocalSearch
 from node.workloads.log_archive.recorder import LogRecorder
-from node.workloads.log_archive.store import LogStore
+from node.workloads.log_archive.store import DIRECTORY_NAME, LogStore
 from node.workloads.replaced_containers import kill_replaced_containers
 from node.workloads.runner import ReplicaRunner, Traffic
 from node.workloads.runtime_factory import Runtimes
@@ -70,13 +69,12 @@ def _workload_builder(
 
 def _log_recorder(context: NodeContext, cluster: ClusterServices, runtimes: Runtimes) -> LogRecorder:
     return LogRecorder(
-        store=LogStore(context.data_path / "log-archive", context.config.logs, context.clock.wall),
+        store=LogStore(context.data_path / DIRECTORY_NAME, context.config.logs, context.clock.wall),
         clock=context.clock,
         runtimes=runtimes.by_kind,
         state=lambda: cluster.replica.state,
         redactor=cluster.secrets.values.redactor,
         wasm_logs=runtimes.wasm.logs_dir,
-        previous_logs=context.data_path / "previous-logs",
         is_new_node=context.events.last_sequence == 0,
         export=context.log_export if context.config.telemetry.logs else None,
     )
@@ -214,7 +212,6 @@ class Workloads:
                 Purpose.STORAGE: self._survey.serve,
                 Purpose.SEED: self._seeder.rpc.serve,
                 Purpose.LEASES: runner.singletons.rpc.serve,
-                **share_images(self._runtimes.docker, cluster.mesh, lambda: cluster.replica.state, cluster.other_nodes),
             },
             early_tasks={"singleton leases": runner.singletons.run, "disconnect watch": runner.isolation.run},
             tasks={

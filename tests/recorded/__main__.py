@@ -34,7 +34,6 @@ from node.api.forwarded_identity import encode_identity
 from node.cluster.membership.tags import own_tags
 from node.cluster.pki import messages as trust
 from node.cluster.pki.join_protocol import request_join
-from node.cluster.replication.legacy_image_sharing import Found
 from node.cluster.secrets.peer_rpc import SecretRequest, SecretResponse
 from node.ingress.acme import ChallengeResponse, ChallengeType
 from node.ingress.certificates.signer import LeafRequest, LeafResponse
@@ -227,7 +226,6 @@ def of_errands() -> Iterator[Piece]:
         ("doctor", report),
         ("standing", standing),
         ("farewell", DrainRequest(allocation=allocation_view, timeout_s=30.0, after=LogIndex(10))),
-        ("image", Found(platform="linux/amd64")),
         (
             "proof",
             ChallengeResponse(domain="example.com", kind=ChallengeType.HTTP, token="token", authorization="token.key"),

@@ -1,11 +1,7 @@
 """Record the messages about failover, restores and WAL.
 
-`python -m tests.recorded` includes them. For a release whose recording lacks them, run
-`PYTHONPATH=CHECKOUT python -P tests/recorded/app_data_messages.py tests/recorded/peers/RELEASE-app-data.json`.
+`python -m tests.recorded` includes them.
 """
-
-import sys
-from pathlib import Path
 
 import msgspec
 
@@ -19,7 +15,7 @@ from orca.model.failover import ChangeReport, CopyFault, CopyReport, PoolReport,
 from orca.model.node import NodeFacts
 from orca.model.restore import RestorePhase
 from orca.version import VERSION
-from tests.recorded.recordings import Piece, meaning, save
+from tests.recorded.recordings import Piece, meaning
 
 AT_MS = 1_700_000_000_000
 EARLIER = SnapshotId(2, 9)
@@ -133,7 +129,3 @@ def of_app_data():
     """Yield every message as a piece of a recording."""
     for kind, name, message in (*failover_messages(), *history_messages(), *backup_messages()):
         yield Piece(kind=kind, name=name, data=msgspec.msgpack.encode(message).hex(), means=meaning(message))
-
-
-if __name__ == "__main__":
-    save(Path(sys.argv[1]), list(of_app_data()))

@@ -18,7 +18,6 @@ from node.app_data.backups.repository import peer_rpc as backup_rpc
 from node.app_data.history.rpc import HistoryReply, Query
 from node.app_data.replication.messages import read_inventory, read_offer
 from node.cluster.pki.messages import decode_message as decode_trust
-from node.cluster.replication.legacy_image_sharing import read_found
 from node.cluster.replication.quorum_recovery import read_log_status
 from node.cluster.secrets import peer_rpc
 from node.ingress.certificates import signer
@@ -90,7 +89,6 @@ READERS: Final[Mapping[str, Callable[[bytes], Any]]] = {
             "doctor": read_report,
             "standing": read_log_status,
             "farewell": read_drain_request,
-            "image": read_found,
             "proof": read_proof,
             "snapshot_offer": read_offer,
             "snapshot_inventory": read_inventory,

@@ -1,7 +1,9 @@
 """Compatibility with adjacent releases.
 
-Recorded messages still decode. Additions of a newer release are ignored or stop this one, by the rules in
-`orca.version`.
+Recorded messages still decode. Of the releases before 0.6.0, only those are kept that outlast a daemon: what is also
+stored (state, commands, statuses, events, firewall rules), and what a gate says, which runs on through upgrades.
+
+Additions of a newer release are ignored or stop this one, by the rules in `orca.version`.
 """
 
 from collections.abc import AsyncIterator
@@ -17,6 +19,7 @@ from consensus.raft import decode_message as decode_raft
 from consensus.state.apply import apply
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import CreateJoinToken, decode_command
+from consensus.state.commands.base import SCHEMA
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
 from gossip.swim_and_serf_messages import Address
 from node.cluster.membership.tags import mesh_of, node_of
@@ -27,7 +30,7 @@ from node.ingress.gate.messages import DaemonMessage, GateMessage
 from node.mesh.session import Accepted, Ended, Established, Limits, Priority, Received, Writable
 from node.mesh.session.control_messages import Hello
 from orca.errors import PeerProtocolError
-from orca.framing import PROTOCOL_VERSION, FrameReader
+from orca.framing import PROTOCOL_VERSION, FrameReader, encode_frame
 from orca.model.ids import LogIndex, NodeId, RequestId
 from orca.model.join_token import parse_join_token
 from orca.model.node import NodeAddresses
@@ -39,8 +42,8 @@ from tests.unit.node.mesh.session.pair import End as Side
 from tests.unit.node.mesh.session.pair import Pair
 
 RELEASES = {path.stem: load(path) for path in sorted(PEERS.glob("*.json"))}
-SUPPLEMENTS = {"0.3.0-app-data"}
-"""Recordings that only add messages to that of their release."""
+PEER_RELEASES = [release for release in RELEASES if ("mesh", "dialler") in RELEASES[release]]
+"""Those whose nodes may meet this one. The other recordings have only what outlasts a daemon."""
 
 
 def pieces_of(*kinds: str) -> list[Any]:
@@ -60,7 +63,7 @@ MAPS = {"failed_gpus", "labels", "tags", "unheld_networks", "unready"}
 """In responses, the keys of these are data and not fields."""
 
 
-@pytest.fixture(params=sorted(RELEASES.keys() - SUPPLEMENTS))
+@pytest.fixture(params=PEER_RELEASES)
 def peer(request: pytest.FixtureRequest) -> dict[tuple[str, str], Piece]:
     return RELEASES[request.param]
 
@@ -115,7 +118,9 @@ def test_kind_of_message_that_this_release_does_not_know_is_named() -> None:
         decode_raft(msgspec.msgpack.encode({"type": "FromTheFuture", "term": 1, "epoch": 0}))
 
 
-def test_state_and_commands_of_an_older_release_still_apply(peer: dict[tuple[str, str], Piece]) -> None:
+@pytest.mark.parametrize("release", RELEASES)
+def test_state_and_commands_of_an_older_release_still_apply(release: str) -> None:
+    peer = RELEASES[release]
     state = decode_snapshot(peer["state", "snapshot"].content)
     assert decode_snapshot(encode_snapshot(state)) == state
     assert state.nodes[NodeId("n-1")].labels == {"disk": "ssd"}
@@ -186,7 +191,8 @@ def hear(side: Side, said: bytes) -> None:
 def test_session_with_an_older_peer_completes(peer: dict[tuple[str, str], Piece], role: str) -> None:
     side = Side(is_dialler=role == "listener", limits=Limits(), now=Instant(0.0))
     hear(side, peer["mesh", role].content)
-    assert [one.version for one in side.effects if isinstance(one, Established)] == [PROTOCOL_VERSION]
+    (established,) = (one for one in side.effects if isinstance(one, Established))
+    assert established.version == (1 if peer is RELEASES["0.6.0"] else PROTOCOL_VERSION)
     accepted = [(one.subject, one.priority) for one in side.effects if isinstance(one, Accepted)]
     assert accepted[0] == (b"subject", Priority.BULK)
     assert {bytes(half.received) for half in side.streams.values()} >= {b"answered", b"asked"}
@@ -224,7 +230,11 @@ def test_release_that_has_nothing_in_common_with_this_one_is_rejected_with_both_
 # Joining
 
 
-async def test_joiner_with_an_older_release_is_admitted(peer: dict[tuple[str, str], Piece]) -> None:
+@pytest.mark.parametrize(("schema", "is_admitted"), [(7, True), (6, False)], ids=["0.6.0", "0.5.0"])
+async def test_joiner_is_admitted_unless_it_is_too_old(peer, schema, is_admitted) -> None:
+    """The recorded request has a made-up schema, so it gets that of a release."""
+    (request,) = FrameReader().feed(peer["join", "joiner"].content)
+    request = msgspec.msgpack.encode(msgspec.msgpack.decode(request) | {"schema": schema})
     setting = peer["join", "joiner"].means
     member = Member(at_ms=setting["wall_ms"])
     token = parse_join_token(setting["token"])
@@ -240,10 +250,16 @@ async def test_joiner_with_an_older_release_is_admitted(peer: dict[tuple[str, st
     near, far = memory_stream_pair()
     async with trio.open_nursery() as nursery:
         nursery.start_soon(member.join_server.serve, far, "10.0.0.9")
-        await near.send_all(peer["join", "joiner"].content)
+        await near.send_all(encode_frame(request))
         frames = [one async for one in received(near, 2)]
-    assert isinstance(decode_message(frames[1]), JoinResponse)
-    assert member.state.nodes[NodeId("n-new")].name == "newcomer"
+    response = decode_message(frames[1])
+    if is_admitted:
+        assert isinstance(response, JoinResponse)
+        assert member.state.nodes[NodeId("n-new")].name == "newcomer"
+    else:
+        assert "upgrade every node to 0.6.0 first" in response.message
+        assert "n-new" not in member.state.nodes
+        assert member.state.join_tokens[token.id].uses_left == 1
 
 
 async def received(stream: trio.abc.ReceiveStream, count: int) -> AsyncIterator[bytes]:
@@ -262,7 +278,7 @@ async def test_member_of_an_older_release_lets_this_one_in(peer: dict[tuple[str,
         wrap_key=bytes.fromhex(setting["wrap_key"]),
     )
     order = JoinParameters(
-        token=parse_join_token(setting["token"]), keys=keys, name="newcomer", schema=1, release=VERSION
+        token=parse_join_token(setting["token"]), keys=keys, name="newcomer", schema=SCHEMA, release=VERSION
     )
     near, far = memory_stream_pair()
     await far.send_all(peer["join", "member"].content)

@@ -145,16 +145,15 @@ async def test_standby_equals_the_owner_after_random_operations_takeovers_and_re
     assert running.increment_count > 0
 
 
-@pytest.mark.parametrize("is_extended", [True, False], ids=["from this release", "from 0.3.0"])
-async def test_setuid_and_setgid_survive_a_change_of_owner(project, is_extended):
+async def test_setuid_and_setgid_survive_a_change_of_owner(project):
     async with project() as running:
         program = running.owner.volume / "program"
         program.write_text("#!/bin/sh")
         program.chmod(0o6755)
-        await running.replicate(is_extended=is_extended)
+        await running.replicate()
         os.chown(program, 33, 33)
         program.chmod(0o6755)
-        copy = await running.replicate(is_extended=is_extended)
+        copy = await running.replicate()
         assert stat.S_IMODE((copy / "program").stat().st_mode) == 0o6755
 
 

@@ -7,8 +7,7 @@ no plaintext reaches a disk. A worker cannot unwrap data keys and forwards the r
 
 **Schedule.** `coverage` selects a destination's volumes, `job_catalog` reads its jobs and their results from the state,
 `schedule` decides when each is due, and `scheduler` runs them on a `Destination`: `file_destination` for a directory or
-command, `repository` for restic. Each destination claims its work and records the result with the commands that its
-earlier releases use, so that nodes of different releases agree on what is done.
+command, `repository` for restic. Each destination claims its work and records the result with its own commands.
 
 **Restore** (`restore`, `restored_state`). The node adopts the state as the log of a new single-voter Raft group, then
 removes every old node with the same commands an operator would use. That revokes their certificates and identities,

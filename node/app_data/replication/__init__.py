@@ -34,7 +34,7 @@ three kinds of request, and this is why each stays safe:
 So the lease assumes that the owner's monotonic clock loses less than that tenth. If it stands still, as in a paused
 virtual machine, a replaced owner can release outdated reads for the rest of the second. The same goes for a forced
 takeover. A write that reaches a new owner by a way that neither state shows, such as through another project, has only
-the protection of a read from this hold. A standby of 0.4.0 grants no lease, and an ingress of 0.4.0 allows none.
+the protection of a read from this hold.
 
 An owner without standbys runs a `sender` too, whose snapshots only serve its history.
 """

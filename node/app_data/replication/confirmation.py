@@ -33,9 +33,10 @@ class ConfirmHere(Protocol):
 
 
 class _Request(WriteHold, frozen=True, kw_only=True):
-    """The owner responds with the hold. Before that it sends `_PROGRESS`, except to a node of 0.3.0."""
+    """The owner responds with the hold. Before that it sends `_PROGRESS`."""
 
-    reads_progress: bool = False
+    reads_progress: bool = True
+    """An owner of 0.6.0 sends no progress without it."""
     may_use_lease: bool = False
 
 
@@ -67,8 +68,7 @@ class Confirmations:
         hold = WriteHold(project=request.project, group=request.group, epoch=request.epoch, timeout_s=request.timeout_s)
 
         async def on_progress() -> None:
-            if request.reads_progress:
-                await frames.send((_PROGRESS,))
+            await frames.send((_PROGRESS,))
 
         # Either node may know of a replica, or of a takeover, that the other has yet to hear of.
         may_use_lease = request.may_use_lease and is_confined_to_owner(self._state(), hold)
@@ -117,7 +117,7 @@ class Confirmations:
             await self._confirm_here(hold, on_progress, may_use_lease=may_use_lease)
             return
 
-        request = _Request(**msgspec.structs.asdict(hold), reads_progress=True, may_use_lease=may_use_lease)
+        request = _Request(**msgspec.structs.asdict(hold), may_use_lease=may_use_lease)
         async with self._mesh.connect(owner, Purpose.CONFIRMATION) as frames:
             await frames.send((msgspec.msgpack.encode(request),))
             response = await frames.receive()

@@ -77,7 +77,6 @@ class Journal(NamedTuple):
             snapshots=record.intact_snapshots,
             newest=record.newest,
             verified_at_ms=record.verified_at_ms,
-            reads_extensions=True,
             journal_end=self.end(record),
             is_journal_open=self.is_open(record, has_room=has_room),
         )

@@ -33,7 +33,7 @@ class Offer(msgspec.Struct, frozen=True, kw_only=True):
     The snapshot has nothing from after `taken_at_ms`, and `pins` are those of the owner's history.
 
     If the standby `may_journal`, it is enough that its journal ends with the snapshot. The `increments` lead there.
-    `mount` is that of the ownership. An owner of 0.5.0 leaves it out.
+    `mount` is that of the ownership.
 
     With `is_comparison`, the digest of a snapshot that both have follows instead.
     """
@@ -56,15 +56,15 @@ class Offer(msgspec.Struct, frozen=True, kw_only=True):
 class Inventory(msgspec.Struct, frozen=True, kw_only=True):
     """The intact `snapshots` of a standby that accepts the offer's epoch. `newest` may also be a damaged one.
 
-    A standby of 0.3.0 does not set `reads_extensions`: it knows only the kernel's commands (see `send_stream`).
-    Nor does it have a journal. `journal_end` is the snapshot of the last pending increment, which confirms writes only
-    if `is_journal_open`. The standby elects no other owner for `lease_s`, which one of 0.4.0 does not promise.
+    `journal_end` is the snapshot of the last pending increment, which confirms writes only if `is_journal_open`. The
+    standby elects no other owner for `lease_s`.
     """
 
     snapshots: tuple[SnapshotId, ...] = ()
     newest: SnapshotId | None = None
     verified_at_ms: WallMs | None = None
-    reads_extensions: bool = False
+    reads_extensions: bool = True
+    """Without it, an owner of 0.6.0 sends only the kernel's commands (see `send_stream`)."""
     journal_end: SnapshotId | None = None
     is_journal_open: bool = False
     lease_s: float = 0.0

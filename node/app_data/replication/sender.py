@@ -20,7 +20,7 @@ from node.app_data.pool.member_record import MemberRecord
 from node.app_data.pool.member_store import MemberStore, UnreadableSnapshotError
 from node.app_data.replication.messages import Increment, Offer, read_inventory
 from node.app_data.replication.record_changes import parent_for, with_taken
-from node.app_data.replication.send_stream.reader import IncrementReader, send_extended_stream, send_kernel_stream
+from node.app_data.replication.send_stream.reader import IncrementReader, send_extended_stream
 from node.app_data.replication.shipping import Lane, Round, Shipping
 from node.app_data.volumes.transfer.local_volumes import on_disk
 from node.core.stoppable_task import StoppableTask
@@ -255,7 +255,7 @@ class Sender:
                 first_response.deadline = math.inf
                 is_free = await self._wait_for_turn(offer.snapshot)
                 if is_free:
-                    await self._deliver(stream, lane, offer.snapshot, is_extended=inventory.reads_extensions)
+                    await self._deliver(stream, lane, offer.snapshot)
                 return
         raise NodeUnreachableError("it does not respond")
 
@@ -283,14 +283,14 @@ class Sender:
             self._being_read.remove(snapshot)
             self._progress.notify()
 
-    async def _deliver(self, stream: ChunkStream, lane: Lane, snapshot: SnapshotId, *, is_extended: bool) -> None:
+    async def _deliver(self, stream: ChunkStream, lane: Lane, snapshot: SnapshotId) -> None:
         """Send a snapshot that nothing else reads, and wait until the standby has stored it."""
         node = stream.peer
         is_incremental = self._rejections.get(node, 0) < WHOLE_AFTER_FAILURES
         parent = parent_for(self._store.record, lane.holdings) if is_incremental else None
         try:
             with self._reading(snapshot):
-                await self._send(stream, lane, snapshot, parent, is_extended=is_extended)
+                await self._send(stream, lane, snapshot, parent)
             lane.is_delivered = True
             inventory = read_inventory(await stream.receive(), node)
             wants_data = self.shipping.on_inventory(node, inventory, trio.current_time())
@@ -302,9 +302,7 @@ class Sender:
         self._rejections.pop(node, None)
         lane.on_stream_answered(parent)
 
-    async def _send(
-        self, stream: ChunkStream, lane: Lane, snapshot: SnapshotId, parent: SnapshotId | None, *, is_extended: bool
-    ) -> None:
+    async def _send(self, stream: ChunkStream, lane: Lane, snapshot: SnapshotId, parent: SnapshotId | None) -> None:
         async def send(chunk: bytes) -> None:
             await stream.send(chunk)
             lane.on_data_sent(len(chunk))
@@ -313,10 +311,7 @@ class Sender:
 
         store = self._store
         parent_path = None if parent is None else store.path_of(parent)
-        if is_extended:
-            await send_extended_stream(store.path_of(snapshot), parent_path, store.live, send)
-        else:
-            await send_kernel_stream(store.path_of(snapshot), parent_path, send)
+        await send_extended_stream(store.path_of(snapshot), parent_path, store.live, send)
         await stream.send(b"")
 
     # Comparisons.

@@ -28,6 +28,7 @@ from node.core.listen_addresses import join_host_port, split_host_port
 from node.core.wakeup import Wakeup
 from node.mesh.driver import MeshAddress
 from node.mesh.length_prefixed_stream import FrameStream
+from node.mesh.message_decoder import reader
 from node.mesh.tls_socket import TlsStream, connect
 from node.store.lmdb_environment import Environment
 from node.store.transaction import Database
@@ -59,6 +60,9 @@ class CloneReply(msgspec.Struct, frozen=True, kw_only=True, tag="clone_reply"):
     must_stop: bool = False
     is_stopping: bool = False
     address: str = ""
+
+
+_read_reply: Final = reader(msgspec.msgpack.Decoder(CloneReply), "clone reply")
 
 
 class CloneDetector:
@@ -113,7 +117,7 @@ class CloneDetector:
         while True:
             heard = self._changed.count
             other = self._other_registered_address()
-            await self._probe(other, is_starting=False)
+            await self._probe(other)
             self._raise_if_clone()
             if other:
                 await trio.sleep(PROBE_INTERVAL_MIN_S)
@@ -162,7 +166,7 @@ class CloneDetector:
                 nursery.start_soon(ask, address)
         return found
 
-    async def _probe(self, address: str, *, is_starting: bool = True) -> str:
+    async def _probe(self, address: str) -> str:
         """Note a twin at `address`, which may be empty. Return the address that any other node there has for us."""
         target = split_host_port(address)
         if target is None:
@@ -174,7 +178,7 @@ class CloneDetector:
                 is_twin = self._has_own_key(pipe.certificate or b"")
                 frames = FrameStream(TlsStream(pipe, BYTES_MAX), bytes_max=BYTES_MAX)
                 await frames.send((msgspec.msgpack.encode(CloneProbe(boot=self._boot, uptime_s=self._uptime_s())),))
-                reply = _decode_reply(await frames.receive(), must_stop=is_starting)
+                reply = _read_reply(await frames.receive(), NodeId(address))
             finally:
                 pipe.close()
         if not is_twin:
@@ -231,11 +235,3 @@ async def check_before_rejoining(environment: Environment, clock: Clock, credent
         changed=Wakeup(),
     )
     await detector.check_before_listening()
-
-
-def _decode_reply(payload: bytes, *, must_stop: bool) -> CloneReply:
-    """An older release sends a join offer instead, and never stops; `must_stop` applies then."""
-    try:
-        return msgspec.msgpack.decode(payload, type=CloneReply)
-    except UNREADABLE:
-        return CloneReply(must_stop=must_stop)

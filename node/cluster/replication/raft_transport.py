@@ -1,7 +1,6 @@
 """Raft messages over the mesh."""
 
 from collections.abc import Callable
-from typing import Final
 
 import structlog
 import trio
@@ -55,6 +54,3 @@ class RaftTransport:
             raise NodeUnreachableError("the connection was lost") from error
         if reader.held_bytes:
             raise PeerProtocolError(f"{peer} closed its stream in the middle of a frame")
-
-
-__all__: Final = ["RaftTransport"]

@@ -192,7 +192,7 @@ class SecretValues:
 
     def open_for(self, allocation: AllocationId, secrets: Collection[SecretId]) -> dict[SecretId, bytes]:
         """Decrypt `secrets` locally, in the versions that `allocation` pins, if any. Raises NotAvailableError."""
-        self._check_not_own("the service", secrets)  # a node of an earlier release may ask for one
+        self._check_not_own("the service", secrets)  # the asking node is not trusted to have checked
         state = self._state()
         pinned = {pin.secret: find_version(state, pin) for pin in allocation_pins(state, allocation).values()}
         return {one: self.open(one) if (found := pinned.get(one)) is None else self._decrypt(found) for one in secrets}

@@ -9,7 +9,7 @@ A connection goes through these steps:
    socket on once it knows that no route claims it. The host's rules also redirect the calls of other projects and of
    tunnels to it (`node.network.held_calls`).
 2. That gate picks a replica (`dialing`). It reaches one on another node through that node's gate (`links`), or through
-   the daemons if there is no tunnel or the node runs 0.4.0.
+   the daemons if there is no tunnel.
 3. The last gate on the way holds the output (`holding`). It counts the bytes that wait in the replica's socket, asks
    its daemon for a confirmation, and then lets the kernel move exactly that many (`flow`, `connection`). Without a
    daemon, nothing is confirmed, so no held output is released.

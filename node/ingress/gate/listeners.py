@@ -70,7 +70,7 @@ class Listeners:
 
 
 def _listen(host: str, port: int, *, is_for_host: bool) -> socket.socket:
-    # A socket unit may have it, or a daemon of 0.4.0 that has reloaded.
+    # A socket unit may have it, or the previous daemon may have passed it on.
     for inherited in socket_handoff().take([(host, port)]):
         inherited.listen(BACKLOG)
         inherited.setblocking(False)

@@ -74,7 +74,7 @@ class PeerKeys:
     async def _fetch(self, node: NodeId) -> None:
         try:
             key = await self.rpc.call(node, None)
-        except OrcaError:  # its daemon is down, or runs 0.4.0
+        except OrcaError:  # its daemon is down
             key = self.known.get(node, b"")
         if key != self.known.get(node):
             self.known[node] = key

@@ -134,6 +134,3 @@ class SendScheduler:
             assert stream.is_ready == (stream.queued > 0 and stream.credit > 0), f"stream {stream.id}"
             assert stream.is_ready == any(one is stream for one in lined), f"stream {stream.id}"
         assert len(lined) == sum(stream.is_ready for stream in known)
-
-
-__all__: Final = ["SendScheduler"]

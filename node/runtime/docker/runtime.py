@@ -50,7 +50,7 @@ from node.runtime.docker.engine.trial_container import TrialContainer
 from node.runtime.docker.errors import DockerApiError, as_error
 from node.runtime.docker.image.durability import ImageDurability
 from node.runtime.docker.image.inventory import ImageInventory
-from node.runtime.docker.image.pull_and_build import FetchFromPeer, Images
+from node.runtime.docker.image.pull_and_build import Images
 from node.runtime.docker.image.transfer import ImageTransfer
 from node.runtime.docker.network import shared_namespaces
 from node.runtime.docker.network.addresses import ClusterNetwork, ContainerAddresses, ContainerDns, read_addresses
@@ -201,10 +201,6 @@ class DockerRuntime:
         # Concurrent runs of one service share their leases, so one that is being created must count as existing.
         existing = ChainMap[AllocationId, Any](self._records, self._creating)
         self._static = StaticAddresses(self.calls, network.addresses, existing)
-
-    def borrow_images(self, borrow: FetchFromPeer) -> None:
-        """Use `borrow` to fetch images that cannot be pulled from other nodes."""
-        self.images.borrow = borrow
 
     # ---- engine connection
 

@@ -9,13 +9,13 @@ import structlog
 import trio
 
 from consensus.driver import ReplicaDriver
-from node.cluster.replication.legacy_image_sharing import UPLOADS_MAX, receive_archive, send_archive
 from node.mesh.driver import Mesh
 from node.mesh.length_prefixed_stream import FrameStream
 from node.mesh.message_decoder import reader
 from node.mesh.rpc import ask_all, ask_any, exchange
 from node.mesh.stream_purpose import Purpose
 from node.runtime.interface import Progress
+from node.workloads.images.archive_stream import receive_archive, send_archive
 from node.workloads.images.pin_policy import Candidate, Evidence
 from node.workloads.images.retention import may_fetch
 from node.workloads.images.tag_resolution import ImageLookup, ImageQuery, query_of
@@ -34,6 +34,7 @@ from orca.model.image_pin import ImagePin, image_of
 _log = structlog.get_logger("orca.images")
 RESPONSE_S: Final = 4.0
 OFFER_S: Final = 20.0
+UPLOADS_MAX: Final = 2
 
 
 class _Message(msgspec.Struct, frozen=True, kw_only=True):
@@ -223,7 +224,7 @@ class ImagePeers:
                 omitted = 0 if is_whole else await engine.inventory.count_base_layers(offer.layers)
                 await frames.send((msgspec.msgpack.encode(omitted),))
                 async with aclosing(receive_archive(frames, node, progress)) as chunks:
-                    await engine.movable_images.load_unnamed(image, chunks)
+                    await engine.movable_images.load(image, chunks)
         except OrcaError as error:
             if not omitted:
                 raise

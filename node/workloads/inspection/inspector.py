@@ -84,7 +84,7 @@ class Inspector:
                 return Inspection(findings=Findings(pages=await self._fetch_pages(request)))
             case ReadDatabases():
                 databases = await self._read_databases(request)
-                if update.control is None:  # the leader may run an earlier release, which rejects this field
+                if update.control is None:  # without a control, the counts would only take space in the state
                     databases = {name: replace(database, rows={}) for name, database in databases.items()}
                 return Inspection(findings=Findings(databases=databases))
             case ReadLog():

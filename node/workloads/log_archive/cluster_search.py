@@ -118,30 +118,23 @@ class ClusterSearch:
     async def _read_peer(self, node: NodeId, query: LogsQuery, send: _Send) -> None:
         async with send:
             try:
-                try:
-                    await self._relay(node, query, query, send)
-                except InvalidRequestError as error:
-                    older = f"{self.peers.unreachable(node, error).name} runs an older version of Orca"
-                    await send.send([self._incomplete(query, f"{older}, which has no log archive; upgrade it")])
-                    with suppress(InvalidRequestError):
-                        await self._relay(node, query, _plain(query), send)
+                await self._relay(node, query, send)
             except NotFoundError:
                 return  # the node does not know the service, so it runs none of its replicas
             except (OrcaError, trio.TooSlowError) as error:
                 await send.send([self._incomplete(query, describe_unreachable(self.peers.unreachable(node, error)))])
 
-    async def _relay(self, node: NodeId, query: LogsQuery, sent: LogsQuery, send: _Send) -> None:
-        """Send `sent` to a peer. If that is not the whole `query`, evaluate the rest here."""
+    async def _relay(self, node: NodeId, query: LogsQuery, send: _Send) -> None:
         async with (
             self.peers.client(node, self.caller) as client,
             client.logs(
-                service=sent.service,
-                allocation=sent.allocation,
-                tail=sent.tail,
-                since_ms=None if sent.since_ms is None else WallMs(sent.since_ms),
-                is_redacted=sent.redacted,
-                is_previous=sent.previous,
-                search=sent.search_parameters,
+                service=query.service,
+                allocation=query.allocation,
+                tail=query.tail,
+                since_ms=None if query.since_ms is None else WallMs(query.since_ms),
+                is_redacted=query.redacted,
+                is_previous=query.previous,
+                search=query.search_parameters,
             ) as records,
         ):
             batch: list[LogRecord] = []
@@ -154,7 +147,7 @@ class ClusterSearch:
                     batch = []
                 if record is None:
                     return
-                if (record.allocation or record.text) and (sent is query or await self._is_selected(query, record)):
+                if record.allocation or record.text:
                     batch.append(record)
 
     async def _is_selected(self, query: LogsQuery, record: LogRecord) -> bool:

@@ -30,7 +30,6 @@ from node.workloads.log_archive.blocks import Batch, Cursor, Gap, Loss, pack
 from node.workloads.log_archive.directory_watch import DirectoryWatch
 from node.workloads.log_archive.file_tail import FileTail
 from node.workloads.log_archive.flood_limit import FloodLimit
-from node.workloads.log_archive.legacy_previous_logs import import_previous_logs
 from node.workloads.log_archive.segments import Origin
 from node.workloads.log_archive.store import SWEEP_MS, LogStore
 from orca.clock_rng_ids import Clock
@@ -100,7 +99,6 @@ class LogRecorder:
     state: Callable[[], ClusterState]
     redactor: Callable[[AllocationId], Awaitable[Redact]]
     wasm_logs: Path
-    previous_logs: Path
     is_new_node: bool
     export: LogExportQueue | None = None
 
@@ -162,7 +160,6 @@ class LogRecorder:
         """Copy logs and apply the limits until cancelled."""
         if not self._loaded.is_set():
             await self._in_thread(partial(self.store.load, is_new_node=self.is_new_node))
-            await self._in_thread(partial(import_previous_logs, self.previous_logs, self.store))
             for *_, last in await self._in_thread(self.store.logs):
                 if not last.is_closed and last.origin.runtime in self.runtimes:
                     self._track(last.origin.runtime, last.origin.allocation).origin = last.origin

@@ -22,6 +22,8 @@ from orca.errors import UNREADABLE
 from orca.model.ids import AllocationId, ServiceId
 
 _log = structlog.get_logger("orca.node")
+DIRECTORY_NAME: Final = "log-archive"
+"""In the data directory."""
 _LEDGER: Final = "ledger.json"
 _PARTIAL: Final = "partial"
 _SEGMENTS_PER_RETENTION: Final = 28

@@ -157,7 +157,7 @@ class LocalData:
     async def _load_image(self, image: str, pin: ImagePin, pieces: AsyncIterator[bytes]) -> None:
         inventory = self._engine.inventory
         before = await inventory.ids()
-        await self._engine.movable_images.load_unnamed(image, pieces)
+        await self._engine.movable_images.load(image, pieces)
         if (found := await inventory.find(image, pin)) is None:
             raise NotFoundError("the backup holds an image with different content")
         await inventory.adopt(found, found.id, before)

@@ -167,7 +167,7 @@ class BackupWriter:
         )
 
     def _until_ms(self, node: NodeId, read: Result) -> WallMs:
-        """Return the end of the data by the later of both clocks. An older node reports none, so it is now."""
+        """Return the end of the data by the later of both clocks. An image has none, so it is now."""
         until_ms = WallMs(max(read.until_ms, self._session.now_ms() - read.age_ms) + 1)
         return self._instants.setdefault((node, read.until_ms), until_ms) if read.until_ms else until_ms
 

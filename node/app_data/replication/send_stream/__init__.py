@@ -11,7 +11,7 @@ give an equal snapshot:
 
 So the owner adds commands for holes and flags (`reader`, `extension`, `file_flags`), and a standby applies the stream
 with a process of its own (`writer`, `writer_process`, `file_changes`). The result is a received subvolume like that of
-`btrfs receive`. A standby of 0.3.0 does use that program, and gets the kernel's commands unchanged.
+`btrfs receive`.
 
 While a response waits, the owner takes its snapshots in a process too (`increment_process`). Both kinds of process stay
 between snapshots (`resident_process`).

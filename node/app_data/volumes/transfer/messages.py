@@ -31,23 +31,22 @@ class Part(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Open(_Message, frozen=True, kw_only=True):
-    """The first request. Responds with `Opened`. Older releases do not send `rsync_version`."""
+    """The first request. Responds with `Opened`."""
 
     transfer: str
-    rsync_version: tuple[int, ...] = ()
+    rsync_version: tuple[int, ...]
 
 
 class Opened(_Message, frozen=True, kw_only=True):
     """What there is to copy. Later requests refer to a part by its index.
 
-    `identified` are the volumes that the source has recognized by their fingerprint. Older releases send neither that
-    nor `rsync_version`.
+    `identified` are the volumes that the source has recognized by their fingerprint.
     """
 
     parts: tuple[Part, ...]
     sizes_bytes: tuple[int, ...]
     identified: tuple[str, ...] = ()
-    rsync_version: tuple[int, ...] = ()
+    rsync_version: tuple[int, ...]
 
 
 class Flush(_Message, frozen=True):

@@ -82,7 +82,7 @@ async def installed_version() -> tuple[int, ...]:
 
 
 def write_options(versions: Sequence[tuple[int, ...]], *, is_in_place: bool, is_sparse: bool) -> tuple[str, ...]:
-    """Return how the receiver writes files, given the versions of both sides. An unknown version is empty."""
+    """Return how the receiver writes files, given the versions of both sides."""
     if is_sparse and min(versions) < SPARSE_IN_PLACE_SINCE:
         return ("--sparse",)
     return (*(("--inplace",) if is_in_place else ()), *(("--sparse",) if is_sparse else ()))

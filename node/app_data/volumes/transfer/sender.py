@@ -56,7 +56,6 @@ class _Session:
     volumes: list[LocalVolume]
     parts: list[Part]
     pause: AsyncExitStack
-    may_write_holes: bool
     paused: set[str] = field(default_factory=set)
     runs: Runs | None = None
 
@@ -130,8 +129,7 @@ class Sender:
         for ref in outermost(transfer.volumes):
             if ref.id in identified and all(part.volume != ref.id for part in parts):
                 raise ConflictError(f"volume {ref.label} was replaced during the transfer")
-        # An older release would write holes in place, whichever rsync it has.
-        session = _Session(transfer.id, peer, frames, volumes, parts, pause, bool(request.rsync_version))
+        session = _Session(transfer.id, peer, frames, volumes, parts, pause)
         if foreign := [one.name for one in await self._writers(session) if one.allocation is None]:
             raise ConflictError(f"container {foreign[0]}, which Orca does not manage, writes to the volume; stop it")
         sizes = [await disk_usage(one.directory.path) or 0 for one in session.volumes]
@@ -176,8 +174,7 @@ class Sender:
             case Flush():
                 for volume in session.volumes:
                     await on_disk(sync_file_system, volume.directory.path)
-                candidates = enumerate(session.volumes if session.may_write_holes else ())
-                sparse = [at for at, one in candidates if await rsync.has_holes(one.directory.path)]
+                sparse = [at for at, one in enumerate(session.volumes) if await rsync.has_holes(one.directory.path)]
                 done = Done(at_ms=done.at_ms, sparse_parts=tuple(sparse))
             case ListChanged():
                 is_complete = await send_changed(session.frames, *session.place(request.part), request.since_ms)

@@ -31,7 +31,7 @@ async def check_not_emptied(
 ) -> None:
     """Raise ConflictError if `new` lacks all files of a volume that the source has not `identified`.
 
-    An older release identifies none, and a newer one cannot if an older one recorded the volume.
+    The source cannot identify a volume whose fingerprint has no marks, as that of an older release.
     """
 
     async def filled(copy: Copy) -> set[str]:

@@ -1,6 +1,6 @@
 """Pull images, once for all waiting replicas, and build them from a tar of the build context.
 
-An image that cannot or must not be pulled may still be fetched from another node (`borrow`).
+A pinned image that cannot or must not be pulled may still be fetched from another node.
 """
 
 import base64
@@ -46,12 +46,8 @@ _CLASSIC_HINT: Final = (
 UPLOAD_TIMEOUT_S: Final = 3600.0
 UPLOAD_CHUNK_BYTES: Final = 256 * 1024
 
-FetchFromPeer = Callable[[str, Progress], Awaitable[str | None]]
-"""Fetches an image from another node; returns None on success, else the reason (empty without other nodes)."""
-
-
-FetchPinnedFromPeer = Callable[[str, ImagePin, Progress], Awaitable[str | None]]
-"""Like `FetchFromPeer`, for a pinned image."""
+FetchFromPeer = Callable[[str, ImagePin, Progress], Awaitable[str | None]]
+"""Fetches a pinned image from another node; returns None on success, else the reason (empty without other nodes)."""
 
 StoredLogins = Callable[[str, ProjectName], Awaitable[Sequence[RegistryCredentials]]]
 """Returns the cluster's credentials for a project's pull of an image. Raises ImageNotFoundError to forbid the pull."""
@@ -99,8 +95,7 @@ class Images:
         self._durability = durability
         self.progressed = Hook[[]]()
         """Called whenever the engine reports on a pull."""
-        self.borrow: FetchFromPeer | None = None
-        self._borrow_pinned: FetchPinnedFromPeer | None = None
+        self._borrow: FetchFromPeer | None = None
         self._stored_logins: StoredLogins | None = None
         self._pulls: dict[_PullKey, _Pull] = {}
         self._buildkit_worked = False
@@ -110,9 +105,9 @@ class Images:
         self._looking_up = trio.Lock()
         self._lookups = 0
 
-    def use_cluster(self, borrow_pinned: FetchPinnedFromPeer, stored_logins: StoredLogins) -> None:
+    def use_cluster(self, borrow: FetchFromPeer, stored_logins: StoredLogins) -> None:
         """Use the cluster's registry logins, and fetch images from other nodes if they cannot be pulled."""
-        self._borrow_pinned, self._stored_logins = borrow_pinned, stored_logins
+        self._borrow, self._stored_logins = borrow, stored_logins
 
     async def prepare(
         self,
@@ -230,16 +225,9 @@ class Images:
 
     async def _fetch_from_peer(self, pull: _Pull, error: ImageNotFoundError) -> None:
         """Fetch the image from another node, or raise `error` extended with the other nodes' reasons."""
-        image, digest, policy, _ = pull.wanted
-        if pull.pin.fingerprint and self._borrow_pinned is not None:
-            reasons = await self._borrow_pinned(image, pull.pin, pull.report)
-        elif not digest and self.borrow is not None and policy is not PullPolicy.ALWAYS:
-            before = await self._inventory.ids()
-            reasons = await self.borrow(image, pull.report)
-            if reasons is None and (found := await self._inventory.inspect(image)):
-                await self._inventory.adopt(found, image, before)
-        else:
+        if not pull.pin.fingerprint or self._borrow is None:
             raise error
+        reasons = await self._borrow(pull.wanted.image, pull.pin, pull.report)
         if reasons is not None:
             others = f"; no other node could provide it ({reasons})" if reasons else ""
             raise ImageNotFoundError(error.message + others, hint=error.hint) from error

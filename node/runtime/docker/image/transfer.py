@@ -2,7 +2,6 @@
 
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import asynccontextmanager
-from functools import partial
 from typing import Any, Final
 
 from node.runtime.docker.container.create_request import normalised_image
@@ -34,16 +33,6 @@ class ImageTransfer:
             self._platform = f"{version['Os']}/{version['Arch']}"
         return self._platform
 
-    async def find(self, image: str) -> str | None:
-        """Return the platform of `image`, or None if it is not on this node."""
-        try:
-            found: dict[str, str] = await self._calls.query("inspect_image", partial(_inspect, image))
-        except DockerApiError as refusal:
-            if refusal.status == 404:
-                return None
-            raise as_error(refusal, f"inspect image {image}") from refusal
-        return f"{found['Os']}/{found['Architecture']}"
-
     @asynccontextmanager
     async def save(self, image: str) -> AsyncGenerator[AsyncIterator[bytes], None]:
         """Stream `image` as a tar. Raises RuntimeFailedError or RuntimeUnavailableError."""
@@ -56,12 +45,6 @@ class ImageTransfer:
             raise as_error(refusal, f"save image {image}") from refusal
 
     async def load(self, image: str, pieces: AsyncIterator[bytes]) -> None:
-        """Load `image` from a tar. Raises RuntimeFailedError or RuntimeUnavailableError if it was not loaded."""
-        await self.load_unnamed(image, pieces)
-        if await self.find(image) is None:
-            raise RuntimeFailedError(f"Docker loaded the archive of {image}, but reports no such image")
-
-    async def load_unnamed(self, image: str, pieces: AsyncIterator[bytes]) -> None:
         """Load a tar that may carry no tag. `image` is for error messages; the caller checks what arrived."""
         self._calls.require_open()
         target, reader = self._engine.target("/images/load", {"quiet": "1"}), JsonLines()
@@ -75,10 +58,6 @@ class ImageTransfer:
         except DockerApiError as refusal:
             raise as_error(refusal, f"load image {image}") from refusal
         await self._durability.sync()
-
-
-def _inspect(image: str, client: Any) -> Any:
-    return client.inspect_image(image)
 
 
 async def _received(receive: Any, image: str) -> AsyncGenerator[bytes, None]:

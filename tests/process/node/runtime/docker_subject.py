@@ -9,11 +9,13 @@ from typing import Any
 
 import msgspec
 import pytest
+from msgspec.structs import replace
 
 from node.runtime.docker import DockerLimits, DockerRuntime
 from node.runtime.interface import Workload
 from orca.errors import ImageNotFoundError, RuntimeFailedError
 from orca.model.ids import AllocationId, ClusterId, NodeId, ProjectName, ServiceName, SpecRevision
+from orca.model.image_pin import CONTENT_PREFIX, ImageOrigin, ImagePin, with_pin
 from orca.model.spec import ContainerImage, PortSpec, ServiceSpec
 from orca.model.units import Instant, WallMs
 from tests.support.images import WEB_IMAGE, remove_by_label
@@ -105,3 +107,10 @@ def docker_subject(base_url: str | None = None) -> Iterator[DockerSubject]:
             yield subject
     finally:
         remove_by_label(f"orca.cluster={subject.cluster}", host=base_url or "")
+
+
+def pinned_workload(subject: DockerSubject, image: str, fingerprint: str):
+    """Return a workload that is pinned to an image which no registry has."""
+    pin = ImagePin(digest=CONTENT_PREFIX + fingerprint, origin=ImageOrigin(fingerprint=fingerprint))
+    workload = subject.workload(source={"image": image})
+    return replace(workload, spec=with_pin(workload.spec, pin))

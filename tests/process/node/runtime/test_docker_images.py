@@ -15,7 +15,7 @@ from node.runtime.interface import Workload
 from orca.errors import ImageNotFoundError, RuntimeFailedError
 from orca.model.core_api_view import ImageBuild
 from orca.model.spec import PullPolicy
-from tests.process.node.runtime.docker_subject import DockerSubject, docker_subject
+from tests.process.node.runtime.docker_subject import DockerSubject, docker_subject, pinned_workload
 from tests.support.contracts.runtime import PATIENCE_S, ignore_progress, launch, running
 from tests.support.images import busybox_tar, docker, ensure_image, why_no_docker
 
@@ -53,6 +53,9 @@ async def test_image_that_was_not_synced_before_a_crash_is_fetched_again(
     name, other, archive = f"orca-test-{subject.project}:1", f"mine-{subject.project}:1", tmp_path / "image.tar"
     docker("import", "--change", f"LABEL t={name}", "-", name, stdin=bytes(1024))
     docker("save", "--output", str(archive), name)
+    inspector = subject.make()
+    async with running(inspector):
+        workload = pinned_workload(subject, name, (await inspector.inventory.inspect(name)).fingerprint)
     docker("rmi", name)
     data, crashed, was_present = tmp_path / "data", tmp_path / "crashed", []
     data.mkdir()
@@ -61,14 +64,14 @@ async def test_image_that_was_not_synced_before_a_crash_is_fetched_again(
         async def pieces():
             yield archive.read_bytes()
 
-        async def borrow(image, _progress) -> None:
-            was_present.append(bool(await runtime.movable_images.find(image)))
+        async def borrow(image, _pin, _progress) -> None:
+            was_present.append(bool(await runtime.inventory.inspect(image)))
             await runtime.movable_images.load(image, pieces())
 
         runtime = subject.make(spool_dir=directory)
-        runtime.borrow_images(borrow)
+        runtime.images.use_cluster(borrow, None)
         async with running(runtime):
-            await runtime.prepare(subject.workload(source={"image": name, "pull": PullPolicy.NEVER}), ignore_progress)
+            await runtime.prepare(workload, ignore_progress)
 
     try:
         with monkeypatch.context() as patch:

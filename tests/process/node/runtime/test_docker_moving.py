@@ -1,15 +1,13 @@
 """Image export and import on a real engine, as used for transfers between nodes."""
 
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import Iterator
 from contextlib import aclosing
-from typing import Any
 
 import pytest
 
 from node.workloads.images.transfer_layer_deduplication import without_base_layers
 from orca.errors import ImageNotFoundError
-from orca.model.spec import PullPolicy
-from tests.process.node.runtime.docker_subject import DockerSubject, docker_subject
+from tests.process.node.runtime.docker_subject import DockerSubject, docker_subject, pinned_workload
 from tests.support.contracts.runtime import ignore_progress, running
 from tests.support.images import docker, ensure_image, why_no_docker
 
@@ -26,44 +24,37 @@ def subject() -> Iterator[DockerSubject]:
         yield made
 
 
-async def test_missing_never_pull_image_is_loaded_from_another_node(
-    subject: DockerSubject,
-) -> None:
+async def test_missing_pinned_image_is_loaded_from_another_node(subject):
     tag = f"orca-test-{subject.project}:moved"
-    docker("tag", ensure_image(), tag)
-    workload = subject.workload(source={"image": tag, "pull": PullPolicy.NEVER})
+    docker("import", "--change", f"LABEL t={tag}", "-", tag, stdin=bytes(1024))
     runtime = subject.make()
-    asked: list[str] = []
 
-    async def refuse(image: str, _: Any) -> str:
-        asked.append(image)
+    async def refuse(_image, _pin, _progress):
         return "n-2: it does not have it"
+
+    async def borrow(image, _pin, _progress):
+        async def pieces():
+            for piece in saved:
+                yield piece
+
+        await runtime.movable_images.load(image, pieces())
 
     try:
         async with running(runtime):
-            images = runtime.movable_images
-            assert await images.find(tag) == await images.platform()
-            async with images.save(tag) as pieces:
+            workload = pinned_workload(subject, tag, (await runtime.inventory.inspect(tag)).fingerprint)
+            async with runtime.movable_images.save(tag) as pieces:
                 saved = [piece async for piece in pieces]
             docker("rmi", tag)
-            assert await images.find(tag) is None
-            runtime.borrow_images(refuse)
-            with pytest.raises(ImageNotFoundError, match=r"never to pull it; no other node .* \(n-2: it does not"):
+
+            runtime.images.use_cluster(refuse, None)
+            with pytest.raises(ImageNotFoundError, match=r"no other node .* \(n-2: it does not"):
                 await runtime.prepare(workload, ignore_progress)
 
-            async def borrow(image: str, _: Any) -> None:
-                async def pieces() -> AsyncIterator[bytes]:
-                    for piece in saved:
-                        yield piece
-
-                await images.load(image, pieces())
-
-            runtime.borrow_images(borrow)
+            runtime.images.use_cluster(borrow, None)
             await runtime.prepare(workload, ignore_progress)
-            assert await images.find(tag) is not None
-        assert asked == [tag]
+            assert await runtime.inventory.inspect(tag) is not None
     finally:
-        docker("rmi", "-f", tag)
+        docker("rmi", "-f", docker("images", "-q", tag).strip() or tag)
 
 
 async def test_image_loads_without_the_layers_that_the_engine_has(subject):

@@ -60,12 +60,6 @@ async def test_exhausted_range_leaves_the_choice_to_docker_and_names_the_setting
     assert "network.range" in second.problem
 
 
-async def test_nothing_is_claimed_until_every_node_is_upgraded(routes):
-    first, _ = await allocators("10.48.0.0/12", schemas=(3, 1))
-    assert await first.subnet_for("orca-shop-default", []) is None
-    assert "update n1" in first.problem
-
-
 async def test_subnet_of_a_removed_node_is_claimed_last_and_only_once_no_node_routes_it(routes):
     silent = ["n9"]
     removed, second, third = await allocators("10.48.0.0/19", schemas=(3, 3, 3), silent=silent)

@@ -1,9 +1,8 @@
 """Response metrics per service."""
 
-import msgspec
 import pytest
 
-from node.proxy.request_metrics import BOUNDS_S, RequestMetrics, ServiceTraffic, latency_of
+from node.proxy.request_metrics import BOUNDS_S, RequestMetrics, latency_of
 from orca.model.ids import ServiceId
 
 WEB, API = ServiceId("default/web"), ServiceId("default/api")
@@ -27,16 +26,6 @@ def test_latency_slot_is_within_five_percent_of_the_latency():
         counted.add(WEB, "*/", 200, seconds)
         (slot,) = counted.all()[WEB].routes["*/"].latencies
         assert latency_of(slot) == pytest.approx(seconds, rel=0.05)
-
-
-def test_report_of_a_worker_from_the_previous_release_adds_up_with_ours():
-    route = {"answers": [0, 0, 3, 0, 0, 0], "buckets": [0] * 10 + [3, 0, 0, 0], "seconds": 4.5, "failed": 2}
-    old = msgspec.msgpack.decode(msgspec.msgpack.encode({**route, "routes": {"*/": route}}), type=ServiceTraffic)
-    counted = RequestMetrics()
-    counted.add(WEB, "*/", 200, 1.75)
-    both = old.plus(counted.all()[WEB]).routes["*/"]
-    assert {round(latency_of(slot), 1): count for slot, count in both.latencies.items()} == {0.0: 2, 1.7: 4}
-    assert (both.responses, both.errors) == (6, 2)
 
 
 def test_service_without_a_route_is_forgotten() -> None:

@@ -9,6 +9,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from consensus.driver import ReplicaDriver
 from consensus.state.cluster import ClusterState, Outcome
 from consensus.state.commands import AdmitNode, Command, CreateJoinToken, PutDataKey
+from consensus.state.commands.base import SCHEMA
 from node.cluster.pki.certificate_issuer import Issuer, certificate_record
 from node.cluster.pki.cluster_ca import (
     Authority,
@@ -27,6 +28,7 @@ from orca.model.ids import ClusterId, LogIndex, NodeId, RequestId, TokenId
 from orca.model.join_token import JoinToken, encode_random, short_fingerprint
 from orca.model.roles_and_ca_states import NodeRole
 from orca.model.units import Instant, WallMs
+from orca.version import VERSION
 from tests.support.consensus.desired_state import Cluster, CountingIds, image
 
 CLUSTER = ClusterId("c-test")
@@ -175,4 +177,6 @@ class Member:
 
 def order(token: JoinToken, keys: NodeKeys | None = None, name: str = "newcomer") -> JoinParameters:
     """What `orca join` brings along."""
-    return JoinParameters(token=token, keys=keys or make_keys(NodeId("n-new")), name=name, schema=1, release="0.1.0")
+    return JoinParameters(
+        token=token, keys=keys or make_keys(NodeId("n-new")), name=name, schema=SCHEMA, release=VERSION
+    )

@@ -238,7 +238,7 @@ def test_standby_stores_the_milestone_before_it_gets_later_increments(shipping, 
     assert shipping.is_confirmed(ticket)
 
 
-@pytest.mark.parametrize("reason", ["earlier release", "failure"])
+@pytest.mark.parametrize("reason", ["closed journal", "failure"])
 def test_standby_without_a_proven_journal_stores_the_latest_snapshot(shipping, reason):
     if reason == "failure":
         shipping.on_failure("b", "it does not respond", 0.0)

@@ -59,7 +59,7 @@ def test_lease_counts_from_the_offer_however_late_the_response_is():
 @pytest.mark.parametrize(
     "situation",
     [
-        pytest.param({"inventory": WITHOUT_LEASE}, id="standby of 0.4.0"),
+        pytest.param({"inventory": WITHOUT_LEASE}, id="standby grants none"),
         pytest.param({"synchronous": ("c",)}, id="standby that is not synchronous"),
         pytest.param({"phase": FailoverPhase.STEPPING_DOWN}, id="switchover"),
     ],

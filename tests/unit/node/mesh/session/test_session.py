@@ -275,8 +275,8 @@ def test_handshake_timeout_closes_the_session() -> None:
 
 
 def test_adjacent_releases_agree_on_the_lower_version() -> None:
-    newer = Hello(version=3, least=1, boot=b"b", stream_bytes=10, connection_bytes=10, streams_max=1, opens_per_s=1)
-    pair = Pair(hello_of_b=newer)
+    older = Hello(version=1, least=1, boot=b"b", stream_bytes=10, connection_bytes=10, streams_max=1, opens_per_s=1)
+    pair = Pair(hello_of_b=older)
     pair.settle()
     assert [one.version for one in pair.a.effects if isinstance(one, Established)] == [1]
     assert [one.version for one in pair.b.effects if isinstance(one, Established)] == [1]

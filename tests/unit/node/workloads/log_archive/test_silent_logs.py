@@ -55,7 +55,6 @@ class Node:
             state=ClusterState,
             redactor=self.redactor,
             wasm_logs=path / "wasm" / "logs",
-            previous_logs=path / "previous",
             is_new_node=True,
         )
         self.recorder.on_lines.subscribe(lambda _allocation, _times_ms, texts: self.copied.extend(texts))

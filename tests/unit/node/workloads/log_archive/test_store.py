@@ -1,4 +1,4 @@
-"""Retention, disk faults and the files of earlier releases."""
+"""Retention and disk faults."""
 
 import errno
 import random
@@ -6,7 +6,6 @@ import random
 import pytest
 
 from node.workloads.log_archive import retention
-from node.workloads.log_archive.legacy_previous_logs import import_previous_logs
 from tests.unit.node.workloads.log_archive.archive import MIB, Archive, origin
 
 DAY_MS = 86_400_000
@@ -132,20 +131,6 @@ def test_sealing_compresses_a_slow_log_and_survives_an_interruption(archive):
     archive.restart()
     assert archive.search() == (texts, "")
     assert archive.used_bytes() < len("".join(texts)) / 4
-
-
-def test_previous_logs_of_an_earlier_release_are_imported_once(archive, tmp_path):
-    old = tmp_path / "previous-logs"
-    for _ in range(2):
-        old.mkdir()
-        (old / "abcd.jsonl").write_text(
-            '{"allocation":"abcd","service":"shop/web","slot":0,"revision":1,"removed_at_ms":1799999999000,'
-            '"size_bytes":9}\n{"at_ms":5,"stream":"stderr","text":"key hunter2","redacted":"key [redacted]"}\n'
-        )
-        import_previous_logs(old, archive.store)
-    assert archive.search() == (["key hunter2"], "")
-    assert archive.search(redacted=True)[0] == ["key [redacted]"]
-    assert archive.search(redacted=True, grep="hunter")[0] == []
 
 
 def test_lines_do_not_expire_by_a_clock_that_is_not_trusted(archive):

@@ -7,13 +7,11 @@ import shutil
 from contextlib import asynccontextmanager
 from types import SimpleNamespace
 
-import msgspec
 import pytest
 import trio
 import trio.testing
 
 from node.app_data.volumes.transfer import changed_files, rsync
-from node.app_data.volumes.transfer.messages import Flush, Open, read_done
 from node.app_data.volumes.transfer.receiver import open_receiver
 from orca.errors import ConflictError, NodeUnreachableError
 from tests.process.node.app_data.volumes.transfer.pair import Pair, assert_same
@@ -165,16 +163,6 @@ async def test_bytes_that_become_zeros_do_so_in_the_copy_of_a_volume_with_a_spar
 def test_holes_are_written_in_place_only_if_both_sides_are_known_to_be_recent(versions, is_combined):
     options = rsync.write_options(versions, is_in_place=True, is_sparse=True)
     assert options == (("--inplace", "--sparse") if is_combined else ("--sparse",))
-
-
-async def test_older_target_is_not_told_of_holes_because_it_would_write_them_in_place(source):
-    with (source / "sparse").open("wb") as file:
-        file.truncate(2**20)
-    async with Pair(source).target.mesh.connect("n-a", None) as frames:
-        for request in (Open(transfer=STANDBY.id), Flush()):
-            await frames.send((msgspec.msgpack.encode(request),))
-            response = await frames.receive()
-    assert read_done(response, "n-a").sparse_parts == ()
 
 
 @pytest.mark.usefixtures("any_rsync")

@@ -10,7 +10,7 @@ from tests.unit.node.alerts.diagnosis.impact.test_assessment import NOW_MS, WEB,
 
 async def test_impact_admits_a_missing_node_and_shows_no_secret():
     def connect(node, purpose):
-        raise NotAvailableError("an older release does not know this request")
+        raise NotAvailableError("the node is starting")
 
     report = served([[("/hooks/swordfish", 500, 0.01)]])
     reader = TrafficReader(SimpleNamespace(node="n1", connect=connect), lambda _: report, lambda _: ["swordfish"])

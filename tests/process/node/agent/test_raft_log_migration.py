@@ -5,15 +5,17 @@ import msgspec
 import pytest
 
 from consensus.log_store_interface import Entry, HardState, LogWrite
+from node.agent.migrations.lmdb_raft_log import LmdbLog, move_raft_log_to_file
 from node.store.checksums import add_checksum
-from node.store.legacy_raft_log import LmdbLog
 from node.store.lmdb_environment import Environment
 from node.store.raft_log_store import FILE_NAME, FileLogStore
 from node.store.transaction import Database, WriteView
 from orca.errors import StoreCorruptError
 from orca.model.ids import NodeId, Term
 from tests.support.contracts.log_store import entries_from, snapshot_at
+from tests.support.node.store_fixtures import directory, environment
 
+__all__ = ["directory", "environment"]
 NODE = NodeId("n-a")
 
 
@@ -34,6 +36,11 @@ def put_old_log(environment: Environment, entries: tuple[Entry, ...]) -> None:
         environment.write_blocking(putting(database, key, add_checksum(body, salt=key)))
 
 
+def migrated_log(environment: Environment) -> FileLogStore:
+    move_raft_log_to_file(environment)
+    return FileLogStore.open(environment)
+
+
 def putting(database: Database, key: bytes, value: bytes) -> Callable[[WriteView], None]:
     return lambda view: view.put(database, key, value)
 
@@ -41,7 +48,7 @@ def putting(database: Database, key: bytes, value: bytes) -> Callable[[WriteView
 def test_log_of_an_earlier_release_is_moved_to_the_file_once(environment: Environment) -> None:
     entries = entries_from(3, 3, 3)
     put_old_log(environment, entries)
-    with FileLogStore.open(environment) as store:
+    with migrated_log(environment) as store:
         loaded = store.load()
         assert loaded.hard_state == HardState(term=Term(3), voted_for=NODE)
         assert loaded.snapshot == snapshot_at(2, 1, b"s" * 300_000)
@@ -51,7 +58,7 @@ def test_log_of_an_earlier_release_is_moved_to_the_file_once(environment: Enviro
         None,
         None,
     )
-    with FileLogStore.open(environment) as store:
+    with migrated_log(environment) as store:
         assert store.load().last_index == 5
 
 
@@ -59,7 +66,7 @@ def test_interrupted_migration_restarts(environment: Environment) -> None:
     """The file was there, and LMDB did not say so yet."""
     put_old_log(environment, entries_from(3, 3))
     (environment.data_path.parent / FILE_NAME).write_bytes(b"of a life that ended here")
-    with FileLogStore.open(environment) as store:
+    with migrated_log(environment) as store:
         assert store.load().entries == entries_from(3, 3)
 
 
@@ -81,7 +88,7 @@ def test_every_flipped_bit_of_a_record_is_detected(environment: Environment, dat
         flipped[bit // 8] ^= 1 << bit % 8
         environment.write_blocking(putting(database, key, bytes(flipped)))
         with pytest.raises(StoreCorruptError, match=r"data\.mdb"):
-            FileLogStore.open(environment)
+            move_raft_log_to_file(environment)
     environment.write_blocking(putting(database, key, record))
     LmdbLog(environment).load()
 
@@ -111,7 +118,7 @@ def test_record_of_a_newer_release_is_rejected_with_a_remedy(
     put_old_log(environment, entries_from(3, 3))
     environment.write_blocking(putting(database, key, add_checksum(b"\x02" + bytes(20), salt=key)))
     with pytest.raises(StoreCorruptError, match=r"newer version of Orca; start that version"):
-        FileLogStore.open(environment)
+        move_raft_log_to_file(environment)
 
 
 @pytest.mark.parametrize(
@@ -122,7 +129,7 @@ def test_garbage_with_a_valid_checksum_is_rejected_with_a_remedy(environment: En
     key = (1).to_bytes(8, "big")
     environment.write_blocking(putting(Database.LOG, key, add_checksum(body, salt=key)))
     with pytest.raises(StoreCorruptError, match=r"move the data directory aside"):
-        FileLogStore.open(environment)
+        move_raft_log_to_file(environment)
 
 
 def test_misplaced_record_is_detected(environment: Environment) -> None:
@@ -131,7 +138,7 @@ def test_misplaced_record_is_detected(environment: Environment) -> None:
     assert second is not None
     environment.write_blocking(putting(Database.LOG, (3).to_bytes(8, "big"), second))
     with pytest.raises(StoreCorruptError, match=r"log entry 3 .* checksum"):
-        FileLogStore.open(environment)
+        move_raft_log_to_file(environment)
 
 
 @pytest.mark.parametrize("missing", [3, 4])
@@ -139,11 +146,11 @@ def test_log_with_a_missing_entry_is_rejected(environment: Environment, missing:
     put_old_log(environment, entries_from(3, 3, 3, 3))
     environment.write_blocking(lambda view: view.delete(Database.LOG, missing.to_bytes(8, "big")))
     with pytest.raises(StoreCorruptError):
-        FileLogStore.open(environment)
+        move_raft_log_to_file(environment)
 
 
 def test_snapshot_with_a_missing_chunk_is_rejected(environment: Environment) -> None:
     put_old_log(environment, entries_from(3, 3))
     environment.write_blocking(lambda view: view.delete(Database.SNAPSHOT, (1).to_bytes(4, "big")))
     with pytest.raises(StoreCorruptError, match="262144 bytes instead of 300000"):
-        FileLogStore.open(environment)
+        move_raft_log_to_file(environment)

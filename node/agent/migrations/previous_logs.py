@@ -3,7 +3,6 @@
 It has a JSON Lines file for each replaced replica, whose first line describes the replica.
 """
 
-import codecs
 import contextlib
 from pathlib import Path
 
@@ -12,7 +11,9 @@ import msgspec
 from node.runtime.log_files import Lines
 from node.workloads.log_archive.blocks import Batch, Block, Cursor, Gap, Loss, pack
 from node.workloads.log_archive.segments import Origin
-from node.workloads.log_archive.store import LogStore
+from node.workloads.log_archive.store import DIRECTORY_NAME, LogStore
+from orca.clock_rng_ids import Clock
+from orca.config import NodeConfig
 from orca.errors import UNREADABLE
 from orca.model.ids import AllocationId, ServiceId, SpecRevision
 from orca.model.spec import RuntimeKind
@@ -33,7 +34,16 @@ class _Line(msgspec.Struct):
     redacted: str | None = None
 
 
-def import_previous_logs(directory: Path, store: LogStore) -> None:
+def archive_previous_logs(data_path: Path, config: NodeConfig, clock: Clock) -> None:
+    """Import the directory, if the data directory has one. Blocks."""
+    directory = data_path / "previous-logs"
+    if directory.exists():
+        store = LogStore(data_path / DIRECTORY_NAME, config.logs, clock.wall)
+        store.load(is_new_node=False)
+        _import_files(directory, store)
+
+
+def _import_files(directory: Path, store: LogStore) -> None:
     """Import every file, and delete those whose lines are then synced to disk. Blocks."""
     paths = list(directory.glob("*.jsonl"))
     for path in paths:
@@ -52,7 +62,7 @@ def import_previous_logs(directory: Path, store: LogStore) -> None:
 
 
 def _convert(content: bytes) -> tuple[Origin, Block]:
-    first, *rest = content.removeprefix(codecs.BOM_UTF8).strip().split(b"\n")
+    first, *rest = content.strip().split(b"\n")
     head = msgspec.json.decode(first, type=_Header)
     kept, unreadable = [], 0
     for raw in filter(bytes.strip, rest):

@@ -1,7 +1,6 @@
-"""Reader for the Raft log of schema version 1: in LMDB, with one key per entry and a chunked snapshot.
+"""Move the Raft log of store version 1 out of LMDB, where it has one key per entry and a chunked snapshot.
 
-`raft_log_store` reads it once to migrate it to a file, then deletes it. Each record's checksum also covers its key,
-which detects torn, modified and misplaced records.
+Each record's checksum also covers its key, which detects torn, modified and misplaced records.
 
 The first payload byte is the record version, 1. Version 0 had no such byte: its entries start with zero (a term below
 2**56) and its other records with a MessagePack map, 0x80 to 0x8f. It had no entry kinds or snapshot membership, and is
@@ -23,8 +22,9 @@ from consensus.log_store_interface import (
     decode_membership,
 )
 from node.store.checksums import verify_checksum
-from node.store.integrity_check import RECOVERY_HINT
+from node.store.integrity_check import RECOVERY_HINT, encode_schema
 from node.store.lmdb_environment import Environment
+from node.store.raft_log_store import create_log_file, has_log_file
 from node.store.transaction import Database, ReadView, WriteView
 from orca.errors import UNREADABLE, StoreCorruptError
 from orca.model.ids import LogIndex, Term
@@ -54,8 +54,20 @@ class _CommittedRecord(msgspec.Struct, frozen=True, kw_only=True):
     index: LogIndex
 
 
+def move_raft_log_to_file(environment: Environment) -> None:
+    """Give a store that has no log file one with the log from LMDB. Blocks."""
+    if has_log_file(environment):
+        return
+
+    def finish(view: WriteView) -> None:
+        view.put(Database.META, b"schema", encode_schema())
+        LmdbLog.forget(view)
+
+    create_log_file(environment, LmdbLog(environment).load(), finish).close()
+
+
 class LmdbLog:
-    """The legacy log in the node's LMDB environment; it can only be read and deleted."""
+    """The log in the node's LMDB environment; it can only be read and deleted."""
 
     def __init__(self, environment: Environment) -> None:
         self._environment = environment

@@ -1,0 +1,110 @@
+"""Real daemons of 0.5.0 and 0.6.0 beside this release."""
+
+import contextlib
+
+import pytest
+
+from tests.support.hosts.releases import export_commit
+from tests.support.local_cluster import SETTLE_S, Cluster
+from tests.support.waiting import until
+
+pytestmark = pytest.mark.long
+TOO_OLD = "310a42d9"
+OLDEST_SUPPORTED = "f8890117"
+STEP = "upgrade every node to 0.6.0 first, or stop all daemons"
+
+
+def use(node, commit):
+    node.env = {"PYTHONSAFEPATH": "1", "PYTHONPATH": str(export_commit(commit))} if commit else {}
+
+
+def restart(node, commit):
+    assert node.stop() == 0
+    use(node, commit)
+    node.start()
+
+
+@contextlib.contextmanager
+def cluster_of(directory, *commits):
+    """Yield a cluster that has not started, with a node for each commit. None is this release."""
+    cluster = Cluster(directory, len(commits))
+    for node, commit in zip(cluster.nodes, commits, strict=True):
+        use(node, commit)
+    try:
+        yield cluster
+    finally:
+        cluster.kill_all()
+
+
+def assert_refuses_to_start(node):
+    node.spawn()
+    assert node.process.wait(SETTLE_S) == 4, node.log
+    assert STEP in " ".join(" ".join(node.log.splitlines()[-6:]).split())
+    assert "Traceback" not in node.log
+
+
+def test_node_that_is_upgraded_too_early_exits_and_its_release_starts_again(tmp_path):
+    with cluster_of(tmp_path, TOO_OLD, TOO_OLD, TOO_OLD) as cluster:
+        cluster.start()
+        cluster.wait_settled()
+        cluster.write("word", "before")
+        early = cluster.nodes[0]
+
+        assert early.stop() == 0
+        use(early, None)
+        assert_refuses_to_start(early)
+
+        use(early, TOO_OLD)
+        early.start()
+        cluster.write("word", "after", through=early)
+        cluster.wait_values("word", ["before", "after"])
+
+
+def test_straggler_of_an_all_stop_upgrade_is_rejected_once_and_admitted_with_0_6_0(tmp_path):
+    with cluster_of(tmp_path, TOO_OLD, TOO_OLD, TOO_OLD) as cluster:
+        cluster.start()
+        cluster.wait_settled()
+        cluster.write("word", "before")
+        *upgraded, straggler = cluster.nodes
+        for node in cluster.nodes:
+            assert node.stop() == 0
+        for node in upgraded:
+            use(node, None)
+            node.spawn()
+        for node in upgraded:
+            node.wait_up()
+        leader = cluster.wait_leader()
+
+        straggler.start()
+        until(lambda: STEP in straggler.log, "the old node is told why", SETTLE_S)
+        until(lambda: "rejected peer" in leader.log, "the leader logs it", SETTLE_S)
+        assert straggler.quorum()["leader"] is None
+
+        # Its record still says 0.5.0 when it connects.
+        restart(straggler, OLDEST_SUPPORTED)
+        cluster.write("word", "after", through=straggler)
+        cluster.wait_values("word", ["before", "after"])
+        assert leader.log.count("rejected peer") == 1
+
+
+@pytest.mark.parametrize(("founder", "joiner"), [(None, TOO_OLD), (TOO_OLD, None)], ids=["old joiner", "old cluster"])
+def test_join_across_the_gap_fails_with_the_step(tmp_path, founder, joiner):
+    with cluster_of(tmp_path, founder, joiner) as cluster:
+        first, second = cluster.nodes
+        first.start()
+        second.peers, second.token = (first.address,), first.make_token()
+        assert_refuses_to_start(second)
+
+
+def test_nodes_of_0_6_0_and_this_release_join_each_other(tmp_path):
+    with cluster_of(tmp_path, OLDEST_SUPPORTED, None, OLDEST_SUPPORTED) as cluster:
+        cluster.nodes[0].start()
+        for member, joiner in zip(cluster.nodes, cluster.nodes[1:], strict=False):
+            joiner.peers, joiner.token = (member.address,), member.make_token()
+            joiner.start()
+        cluster.wait_settled()
+        for node in cluster.nodes:
+            cluster.write("word", node.name, through=node)
+
+        restart(cluster.nodes[1], OLDEST_SUPPORTED)  # a failed upgrade goes back
+        cluster.wait_values("word", ["n1", "n2", "n3"])
