@@ -18,3 +18,7 @@ class Backoff(NamedTuple):
         """Return the delay after it has grown `step` times. `chance` is a random number in [0, 1)."""
         low, high = self.jitter
         return min(self.max_s, self.first_s * self.growth ** min(step, _STEPS_MAX)) * (low + (high - low) * chance)
+
+    def after_s(self, previous_s: float) -> float:
+        """Return the delay that follows `previous_s`, which is 0 before the first. It has no jitter."""
+        return min(self.max_s, previous_s * self.growth or self.first_s)

@@ -33,6 +33,7 @@ from gossip.facts.store import FactStore
 from gossip.facts.writer_state import DeltaFit, WriterState, item_bytes
 from gossip.swim_and_serf_messages import Address
 from gossip.transmit_queue import transmit_limit
+from orca.backoff import Backoff
 from orca.clock_rng_ids import Rng
 from orca.errors import InvalidRequestError, NotAvailableError, PayloadTooLargeError
 from orca.model.units import Instant
@@ -70,7 +71,7 @@ class Facts:
         self._push_at = now
         self._urgent_push_at = now
         self._summary_at = now
-        self._summary_stretch = 1.0
+        self._quiet_summaries = 0
         self._sweep_at = Instant(now + SWEEP_S)
         self._swept = 0
         self._effects: list[FactsEffect] = []
@@ -95,7 +96,7 @@ class Facts:
                 self._is_paused = True
             case Resumed():
                 self._is_paused = False
-                self._summary_stretch = 1.0
+                self._quiet_summaries = 0
                 self._summary_at = now
             case _:
                 assert_never(event)
@@ -254,7 +255,7 @@ class Facts:
         self._store.appear(node)
         if is_new:
             self._push_at = max(self._push_at, now)
-            self._summary_stretch = 1.0
+            self._quiet_summaries = 0
             self._summary_at = min(self._summary_at, Instant(now + self._config.push_interval_s))
         for key in self._presence.appear(node):
             held = self._store.get(node).items.get(key)
@@ -424,11 +425,13 @@ class Facts:
 
     def _reset_summary_interval(self, now: Instant) -> None:
         """Reset the summary interval after a change or mismatch (Trickle, RFC 6206 §4.2)."""
-        self._summary_stretch = 1.0
+        self._quiet_summaries = 0
         self._summary_at = min(self._summary_at, Instant(now + self._summary_wait_s()))
 
     def _summary_wait_s(self) -> float:
-        return self._config.summary_interval_s * self._summary_stretch * self._rng.uniform(0.75, 1.25)
+        interval_s = self._config.summary_interval_s
+        backoff = Backoff(first_s=interval_s, max_s=interval_s * self._config.summary_stretch_max, jitter=(0.75, 1.25))
+        return backoff.delay_s(self._quiet_summaries, self._rng.random())
 
     def _spread(self, writer: str, since: int, now: Instant) -> None:
         if not self._push_queue:
@@ -449,7 +452,7 @@ class Facts:
             self._push()
         if now >= self._summary_at:
             self._summary_at = Instant(now + self._summary_wait_s())
-            self._summary_stretch = min(2 * self._summary_stretch, self._config.summary_stretch_max)
+            self._quiet_summaries += 1
             node = self._random_peers(1)[0]
             packet = [encoded(self._store.summary())]
             self._effects.append(self._packer.push(node, self._peers[node], packet))

@@ -15,11 +15,13 @@ from typing import Final, NamedTuple
 import msgspec
 
 from gossip.swim_and_serf_messages import Address
+from orca.backoff import Backoff
 from orca.clock_rng_ids import Rng
 from orca.model.units import Instant
 
 PERIOD_MIN_S: Final = 4.0
 PERIOD_MAX_S: Final = 30.0
+_PERIOD: Final = Backoff(first_s=PERIOD_MIN_S, max_s=PERIOD_MAX_S)
 DIALLERS: Final = 8
 DIALS_PER_S: Final = 8
 PEERS_MAX: Final = 240
@@ -98,7 +100,7 @@ class Reconnector:
             peer = self._lost[node]
             if peer.due_at > now:
                 return None
-            peer.period_s = min(PERIOD_MAX_S, peer.period_s * 2)
+            peer.period_s = _PERIOD.after_s(peer.period_s)
             peer.due_at = Instant(now + self._jitter(peer.period_s))
             if self._rng.random() < DIALLERS / max(DIALLERS, living):
                 self._free_at = Instant(now + 1.0 / DIALS_PER_S)

@@ -10,12 +10,12 @@ import structlog
 import trio
 
 from node.core.event_identity import Record
+from orca.backoff import Backoff
 from orca.model.event import EventKind, Severity
 
 _log = structlog.get_logger("orca.node")
-PAUSE_MIN_S: Final = 1.0
-PAUSE_MAX_S: Final = 60.0
-"""The longest restart delay. A task that ran for longer than this restarts with the shortest delay again."""
+RESTART: Final = Backoff(first_s=1.0, max_s=60.0)
+"""A task that ran for longer than the longest delay restarts with the shortest again."""
 
 
 Tasks = Mapping[str, Callable[[], Awaitable[None]]]
@@ -30,7 +30,7 @@ def start_supervised(nursery: trio.Nursery, record: Record, parts: Tasks) -> Non
 
 async def supervise(part: str, run: Callable[[], Awaitable[None]], record: Record) -> None:
     """Call `run` until it returns or is cancelled, restarting it after each failure. `part` is its display name."""
-    pause_s = PAUSE_MIN_S
+    crashes = 0
     while True:
         began, reasons = trio.current_time(), list[str]()
         try:
@@ -40,12 +40,13 @@ async def supervise(part: str, run: Callable[[], Awaitable[None]], record: Recor
             reasons += _reasons(group)
         if not reasons:
             return
-        if trio.current_time() - began > PAUSE_MAX_S:
-            pause_s = PAUSE_MIN_S
+        if trio.current_time() - began > RESTART.max_s:
+            crashes = 0
+        pause_s = RESTART.delay_s(crashes)
         message = f"background task '{part}' crashed, restarting in {pause_s:g}s: {'; '.join(reasons)}"
         record(EventKind.PART_FAILED, message, Severity.ERROR)
         await trio.sleep(pause_s)
-        pause_s = min(pause_s * 2, PAUSE_MAX_S)
+        crashes += 1
 
 
 def _reasons(group: BaseExceptionGroup[BaseException]) -> list[str]:

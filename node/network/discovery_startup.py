@@ -12,14 +12,14 @@ from node.network.iptables.commands import Kernel
 from node.network.iptables_sync import Forwarding
 from node.network.tcp_relay import Relay
 from node.runtime.interface import DnsConfig
+from orca.backoff import Backoff
 from orca.errors import RuntimeUnavailableError
 from orca.model.container_engine import ContainerEngine
 from orca.model.ids import AllocationId, ProjectName
 
 _log = structlog.get_logger("orca.names")
 READY_S: Final = 15.0
-RETRY_MIN_S: Final = 1.0
-RETRY_MAX_S: Final = 60.0
+RETRY: Final = Backoff(first_s=1.0, max_s=60.0)
 
 
 class ServiceDiscovery:
@@ -94,7 +94,7 @@ class ServiceDiscovery:
         if self._objection:
             self._disable(self._objection)
             return
-        pause_s = RETRY_MIN_S
+        pause_s = RETRY.first_s
         while True:
             try:
                 await self._serve()
@@ -102,7 +102,7 @@ class ServiceDiscovery:
                 if (problem := _first_reason(errors)) != self.problem:
                     self._disable(problem)
             await trio.sleep(pause_s)
-            pause_s = min(pause_s * 2, RETRY_MAX_S)
+            pause_s = RETRY.after_s(pause_s)
 
     def _disable(self, problem: str) -> None:
         self.problem = problem

@@ -7,10 +7,10 @@ import msgspec
 
 from consensus.state.repository_records import RepositoryRecord
 from node.app_data.backups.coverage import BackupItem
+from orca.backoff import Backoff
 from orca.model.units import is_in_future
 
 RETRY_MS: Final = 300_000
-_DOUBLINGS_MAX: Final = 10
 
 
 class Job(msgspec.Struct, frozen=True, kw_only=True):
@@ -47,7 +47,8 @@ def overdue_s(job: Job, now_ms: int) -> int:
 
 def retry_delay_ms(job: Job, failures: int = 1) -> int:
     """Return the wait after so many failures in a row. It doubles up to the job's interval."""
-    return min(job.every_ms, RETRY_MS << min(failures - 1, _DOUBLINGS_MAX))
+    backoff = Backoff(first_s=RETRY_MS / 1000, max_s=job.every_ms / 1000)
+    return round(backoff.delay_s(failures - 1) * 1000)
 
 
 def due_ms(job: Job) -> float:

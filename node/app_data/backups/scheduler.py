@@ -9,6 +9,7 @@ import trio
 
 from node.app_data.backups.schedule import RETRY_MS, Job, is_due
 from node.core.wakeup import Wakeup
+from orca.backoff import Backoff
 from orca.clock_rng_ids import Clock
 from orca.errors import OrcaError
 from orca.model.doctor import Finding
@@ -16,7 +17,7 @@ from orca.model.doctor import Finding
 _log = structlog.get_logger("orca.backup")
 POLL_S: Final = 20.0
 QUICK_POLL_S: Final = 0.5
-PAUSE_MIN_S: Final = 5.0
+PAUSE: Final = Backoff(first_s=5.0, max_s=RETRY_MS / 1000)
 """The pause after a round that failed. It doubles up to the retry interval of backups."""
 
 
@@ -49,20 +50,20 @@ class BackupScheduler:
 
     async def run(self, destination: Destination) -> None:
         """Run until cancelled."""
-        pause_s = PAUSE_MIN_S
+        failures = 0
         while True:
             if (poll_s := destination.poll_s()) is None:
                 await self.changed.wait(self.changed.count)
                 continue
             await trio.sleep(poll_s)
             if not await self.run_due(destination):
-                pause_s = PAUSE_MIN_S
+                failures = 0
                 continue
             before = self.circumstances()
-            with trio.move_on_after(pause_s):
+            with trio.move_on_after(PAUSE.delay_s(failures)):
                 while self.circumstances() == before:  # noqa: ASYNC110
-                    await trio.sleep(PAUSE_MIN_S)
-            pause_s = min(2 * pause_s, RETRY_MS / 1000)
+                    await trio.sleep(PAUSE.first_s)
+            failures += 1
 
     async def run_due(self, destination: Destination) -> bool:
         """Run one round of the work that is due. Return whether any of it failed."""

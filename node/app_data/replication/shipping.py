@@ -22,6 +22,7 @@ from consensus.state.failover_records import FailoverGroup, FailoverPhase
 from node.app_data.pool.member_record import MemberRecord
 from node.app_data.replication.messages import Increment, Inventory, Offer, Standing, standing_of
 from node.app_data.replication.pace import Pace
+from orca.backoff import Backoff
 from orca.model.failover import CopyFault, CopyReport, SnapshotId
 from orca.model.ids import NodeId
 from orca.model.units import WallMs
@@ -51,8 +52,7 @@ GATHER_S: Final = 0.3
 
 A snapshot delays the app's own syncs, so an app that has a queue of requests finishes it sooner with fewer rounds.
 """
-RETRY_MIN_S: Final = 0.1
-RETRY_MAX_S: Final = 2.0
+RETRY: Final = Backoff(first_s=0.1, max_s=2.0)
 HOPELESS_AFTER_FAILURES: Final = 3
 """After so many failures in a row, data that reaches a standby no longer counts as progress."""
 BEHIND_MS: Final = 5_000
@@ -475,7 +475,7 @@ class Shipping:
     def on_failure(self, node: NodeId, reason: str, now: float) -> None:
         """Record that an offer has failed."""
         lane = self.lanes[node]
-        lane.retry_at = now + min(RETRY_MAX_S, RETRY_MIN_S * 2 ** min(lane.failures, 10))
+        lane.retry_at = now + RETRY.delay_s(lane.failures)
         lane.sending = None
         lane.pace.abandon()
         lane.lease_until = -math.inf

@@ -16,6 +16,7 @@ from node.ingress.floating_ip import cloud_hook, neighbors
 from node.ingress.floating_ip.lease_rpc import Action, FloatingLeases
 from node.ingress.floating_ip.tenure import LEASE_MS, RELOAD_LEASE_MS, Tenure
 from node.ingress.local_ingress import LocalIngress
+from orca.backoff import Backoff
 
 _log = structlog.get_logger("orca.node")
 POLL_S: Final = 0.2
@@ -24,7 +25,7 @@ PROMISES_BELOW_S: Final = 3
 PROBLEM_S: Final = 60.0
 """After a failure, other nodes are preferred for this long."""
 HOOK_RETRY_S: Final = 10.0
-ANNOUNCE_S_MAX: Final = 30.0
+ANNOUNCE: Final = Backoff(first_s=0.5, max_s=30.0)
 
 
 class Holder:
@@ -149,7 +150,8 @@ class Holder:
                 await trio.sleep(HOOK_RETRY_S)
             if scope.cancel_called:
                 return
-            self._is_routed, pause_s = True, 0.25
+            self._is_routed = True
+            pause_s = 0.0
             self._report("")
             self._local.set_floating_held(self._address, is_held=True)
             repeat_at = trio.current_time() + cloud_hook.CALL_S if self._hook else math.inf
@@ -159,7 +161,8 @@ class Holder:
                     await cloud_hook.assign(self._hook, self._address, self._context.identity.name)
                 with suppress(OSError):  # the link may be down for a moment
                     neighbors.announce(self.interface, self._address)
-                await trio.sleep(pause_s := min(pause_s * 2, ANNOUNCE_S_MAX))
+                pause_s = ANNOUNCE.after_s(pause_s)
+                await trio.sleep(pause_s)
 
     def _drop_if_expired(self) -> None:
         if self.interface and not self.tenure.is_held(boot_clock()):

@@ -11,9 +11,9 @@ from node.ingress.gate.flow import Endpoint, Flow, Plumbing
 from node.ingress.gate.holding import HeldOutput, Holding, PacedInput
 from node.ingress.gate.receive_buffers import ReceiveBuffers
 from node.proxy.transport.epoll_reactor import BROKEN, READABLE, WRITABLE
+from orca.backoff import Backoff
 
-FIRST_POLL_S: Final = 0.005
-LONGEST_POLL_S: Final = 1.0
+POLL: Final = Backoff(first_s=0.005, max_s=1.0)
 STALL_S: Final = 60.0
 """After one side has failed, the other is reset anyway if it takes none of the last bytes for this long."""
 
@@ -99,7 +99,7 @@ class Connection:
     async def _reset_after_last_bytes(self) -> None:
         """A reset discards what the peer has not acknowledged. No event reports that it has, so this polls."""
         flow = self._input if self._client.error else self._output
-        pause_s = FIRST_POLL_S
+        pause_s = POLL.first_s
         delivered_before = -1
         gives_up_at = trio.current_time() + STALL_S
 
@@ -114,7 +114,7 @@ class Connection:
                 self.reset()
                 return
             await trio.sleep(pause_s)
-            pause_s = min(2 * pause_s, LONGEST_POLL_S)
+            pause_s = POLL.after_s(pause_s)
 
     def _close(self, *, is_orderly: bool) -> None:
         if self._is_closed:

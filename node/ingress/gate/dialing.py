@@ -17,14 +17,14 @@ from node.network.client_addresses import ClientAddresses, is_neighbour
 from node.proxy.limits import HOP
 from node.proxy.routing.request_queue import QueueDeadline
 from node.proxy.transport.buffered_socket import bare_socket
+from orca.backoff import Backoff
 from orca.errors import RuntimeUnavailableError
 from orca.model.failover import WriteHold
 from orca.model.ids import NodeId
 
 ATTEMPT_S: Final = 15.0
 """A server with a full backlog drops handshakes, which the kernel repeats after 1, 3 and 7 s."""
-FIRST_RETRY_S: Final = 0.1
-LONGEST_RETRY_S: Final = 0.5
+RETRY: Final = Backoff(first_s=0.1, max_s=0.5)
 DETOURS_MAX: Final = 800
 """For one replica. The daemons carry 960 connections between two nodes, and the routes need some of them."""
 DETOUR_S: Final = 10.0
@@ -71,7 +71,7 @@ class Dialer:
     async def reach_any(self, destination: Destination, client: str) -> tuple[socket.socket, Path]:
         """Connect to a replica on any node, and wait for one during a deploy or a takeover. Raises OSError."""
         deadline = QueueDeadline()
-        pause_s = FIRST_RETRY_S
+        pause_s = RETRY.first_s
         while (service := self._table().services.get(destination.service)) is not None:
             for replica in self._candidates(service, destination):
                 with suppress(OSError):
@@ -80,7 +80,7 @@ class Dialer:
             if deadline.after(service.wait_s) <= trio.current_time():
                 break
             await trio.sleep(pause_s)
-            pause_s = min(2 * pause_s, LONGEST_RETRY_S)
+            pause_s = RETRY.after_s(pause_s)
         raise ConnectionRefusedError(f"no replica of {destination.service} accepts the connection")
 
     async def reach_local(self, request: LinkRequest) -> tuple[socket.socket, Path]:

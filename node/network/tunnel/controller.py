@@ -19,6 +19,7 @@ from node.network.tunnel.host_setup import TunnelDevice
 from node.network.tunnel.peer_planning import Obstacle, PeerPlan, host_of, is_remote, plan_peers
 from node.network.tunnel.probe_schedule import mtu_pause_s
 from node.network.tunnel.prober import Prober
+from orca.backoff import Backoff
 from orca.errors import OrcaError, RuntimeUnavailableError
 from orca.model.doctor import TunnelReport
 from orca.model.ids import NodeId
@@ -26,7 +27,7 @@ from orca.model.ids import NodeId
 _log = structlog.get_logger("orca.network")
 VERIFY_S: Final = 10.0
 """Interval between checks that nothing else has changed the interface, its routes or its rules."""
-RETRY_S: Final = 1.0
+RETRY: Final = Backoff(first_s=1.0, max_s=VERIFY_S)
 PUBLISH_S: Final = 3.0
 ENGINE_CHECK_S: Final = 60.0
 ENGINE_TIMEOUT_S: Final = 2.0
@@ -136,15 +137,16 @@ class Tunnels:
 
     async def _follow_state(self) -> None:
         replica, decided = self._cluster.replica, self._cluster.changes.decided
-        pause_s = RETRY_S
+        failures = 0
         while True:
             self._waiting = trio.CancelScope()
             seen = dict(replica.state.nodes)
             if await self._reconcile():
-                pause_s = RETRY_S
+                failures = 0
                 timeout_s = VERIFY_S if self._obstacle or self._device.mtu else math.inf
             else:
-                timeout_s, pause_s = pause_s, min(pause_s * 2, VERIFY_S)
+                timeout_s = RETRY.delay_s(failures)
+                failures += 1
             with self._waiting, trio.move_on_after(timeout_s):
                 while seen == replica.state.nodes:
                     await decided.wait(decided.count)

@@ -16,6 +16,7 @@ from typing import Final
 import msgspec
 
 from node.proxy.routing.route_table import Target
+from orca.backoff import Backoff
 from orca.model.ids import AllocationId
 from orca.model.units import Instant
 
@@ -69,7 +70,7 @@ class OutlierDetector:
         one.streak += 1
         # A replica that has just returned is ejected on its first failure.
         if one.streak >= STREAK or (one.out_s and one.streak == 1):
-            one.out_s = min(out_s_max, one.out_s * 2 or EJECT_S)
+            one.out_s = Backoff(first_s=EJECT_S, max_s=out_s_max).after_s(one.out_s)
             one.until, one.streak, one.is_on_trial = Instant(now + one.out_s), 0, True
 
     def succeeded(self, allocation: AllocationId, now: Instant) -> None:

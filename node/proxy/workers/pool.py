@@ -45,6 +45,7 @@ from node.proxy.workers.messages import (
     StopAccepting,
     WorkerMessage,
 )
+from orca.backoff import Backoff
 from orca.child_processes import reap
 from orca.errors import OrcaError
 from orca.model.ids import AllocationId, ServiceId
@@ -54,8 +55,7 @@ SILENT_S: Final = 20.0
 """A worker that is silent this long, several report intervals, is considered hung."""
 _SILENCE_CHECKS: Final = 4
 GRACE_S: Final = 2.0
-_PAUSE_S: Final = 0.2
-_PAUSE_MAX_S: Final = 10.0
+_RESTART: Final = Backoff(first_s=0.2, max_s=10.0)
 _BATCH_SIZE: Final = 25
 """Services or certificates per message: error pages can be 16 KB each, and messages are limited to 8 MB."""
 
@@ -283,7 +283,7 @@ class MultiProcessProxy(ProxyServer):
                 one.close()
 
     async def _supervise_worker(self, place: int, counts: int, ports: list[list[socket.socket]]) -> None:
-        pause_s = _PAUSE_S
+        pause_s = _RESTART.first_s
         while not self._is_shutting_down:
             began_at = trio.current_time()
             try:
@@ -292,7 +292,8 @@ class MultiProcessProxy(ProxyServer):
                 reason = f"failed to start: {error}"
             if not self._is_shutting_down:
                 _log.warning("proxy worker exited; restarting it", reason=reason)
-            pause_s = _PAUSE_S if trio.current_time() - began_at > _PAUSE_MAX_S else min(2 * pause_s, _PAUSE_MAX_S)
+            has_lasted = trio.current_time() - began_at > _RESTART.max_s
+            pause_s = _RESTART.first_s if has_lasted else _RESTART.after_s(pause_s)
             await trio.sleep(pause_s)
 
     async def _run_worker(self, place: int, counts: int, ports: list[list[socket.socket]]) -> int | None:

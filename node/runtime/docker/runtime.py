@@ -86,6 +86,7 @@ from node.runtime.interface import (
 )
 from node.runtime.network_attachment_types import Attachment, Outsider, PublishedPort
 from node.runtime.pause_gate import PauseGate
+from orca.backoff import Backoff
 from orca.clock_rng_ids import Clock
 from orca.errors import (
     UNREADABLE,
@@ -109,8 +110,7 @@ _log = structlog.get_logger("orca.docker")
 _Listed = TypeVar("_Listed")
 RECONNECT_WAIT_S: Final = 2.0
 """How long a deploy waits for an engine that was lost."""
-RECONNECT_MIN_S: Final = 0.1
-RECONNECT_MAX_S: Final = 2.0
+RECONNECT: Final = Backoff(first_s=0.1, max_s=2.0)
 """Kept short: a retry costs only one failed connect, and an engine that starts is detected this quickly."""
 
 OOM_SURVIVAL_S: Final = 3.0
@@ -225,13 +225,13 @@ class DockerRuntime:
                     self._nursery = nursery
                     nursery.start_soon(lead)
                     nursery.start_soon(self._report_slow_start, report)
-                    pause_s = RECONNECT_MIN_S
+                    pause_s = RECONNECT.first_s
                     while True:
                         was_up, lost = await self._follow_engine(nursery, publish, report)
                         self.calls.close(lost)
                         self._first_attempt_ended.set()
                         report(RuntimeState(kind=self.kind, is_available=False, reason=lost))
-                        pause_s = RECONNECT_MIN_S if was_up else min(pause_s * 2, RECONNECT_MAX_S)
+                        pause_s = RECONNECT.first_s if was_up else RECONNECT.after_s(pause_s)
                         await trio.sleep(pause_s)
         finally:
             self._nursery = None
@@ -249,7 +249,7 @@ class DockerRuntime:
         # An engine that was restarted is found again by the next attempt.
         with trio.move_on_after(RECONNECT_WAIT_S):
             while not self._state.is_available:  # noqa: ASYNC110
-                await trio.sleep(RECONNECT_MIN_S)
+                await trio.sleep(RECONNECT.first_s)
         return "" if self._state.is_available else self._state.reason
 
     async def _report_slow_start(self, report: Report) -> None:

@@ -20,6 +20,7 @@ from node.app_data.backups.repository.wal_servers import archives_wal, container
 from node.app_data.backups.repository.wal_shipper import SILENCE_S, Track
 from node.app_data.backups.repository.writer import BackupWriter
 from node.core.wakeup import Wakeup
+from orca.backoff import Backoff
 from orca.errors import ConflictError, OrcaError
 
 _log = structlog.get_logger("orca.backup")
@@ -27,9 +28,9 @@ ROUND_S: Final = 45.0
 """With one round that fails and its retry, a commit is still in the repository within two minutes."""
 RETRY_S: Final = 10.0
 TICK_S: Final = 3.0
-SEARCH_S_MAX: Final = 900.0
-"""The longest wait before a volume without a Postgres is looked at again. New containers end it."""
-BASE_PAUSE_S, BASE_PAUSE_S_MAX = 20.0, 1800.0
+SEARCH: Final = Backoff(first_s=TICK_S, max_s=900.0)
+"""The wait before a volume without a Postgres is looked at again. New containers end it."""
+BASE_PAUSE: Final = Backoff(first_s=20.0, max_s=1800.0)
 """The pause after a base backup doubles while they fail, or gaps follow each other."""
 SUPERSEDED_MAX: Final = 40
 _PRUNE_MS: Final = 2 * 86_400_000
@@ -43,7 +44,7 @@ class _Timing:
     round_at: float = -math.inf
     search_s: float = RETRY_S
     base_at: float = -math.inf
-    base_pause_s: float = BASE_PAUSE_S
+    base_pause_s: float = BASE_PAUSE.first_s
     base_failure: str = ""
 
 
@@ -167,13 +168,13 @@ class WalDriver:
         elif track.failure and self._is_postgres(track):
             pause_s = RETRY_S
         else:
-            pause_s = min(timing.search_s, ROUND_S if track.bundle or self._is_postgres(track) else SEARCH_S_MAX)
+            pause_s = min(timing.search_s, ROUND_S if track.bundle or self._is_postgres(track) else SEARCH.max_s)
         return trio.current_time() >= timing.round_at + pause_s
 
     async def _round(self, session: RepositorySession, track: Track, timing: _Timing) -> None:
         timing.round_at, failure = trio.current_time(), track.failure
         await self._shipper.ship(session, track)
-        timing.search_s = TICK_S if track.is_current else min(2 * timing.search_s, SEARCH_S_MAX)
+        timing.search_s = TICK_S if track.is_current else SEARCH.after_s(timing.search_s)
         if track.failure and not failure and self._is_postgres(track):
             _log.warning("cannot archive WAL; will retry", volume=track.item.volume, reason=track.failure)
 
@@ -187,7 +188,7 @@ class WalDriver:
             if not self._is_base_due(track) or all(other is not track for other in self._shipper.tracks.values()):
                 return
             is_repeat = trio.current_time() < timing.base_at + 2 * timing.base_pause_s + ROUND_S
-            timing.base_pause_s = min(2 * timing.base_pause_s, BASE_PAUSE_S_MAX) if is_repeat else BASE_PAUSE_S
+            timing.base_pause_s = BASE_PAUSE.after_s(timing.base_pause_s) if is_repeat else BASE_PAUSE.first_s
             item, writer = track.item, BackupWriter(session, self._runner.prepare, self._shipper)
             try:
                 part = await self._shipper.with_base(session, item, partial(writer.store_alone, item.volume, item.node))

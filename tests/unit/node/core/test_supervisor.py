@@ -6,7 +6,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from node.core.supervisor import PAUSE_MAX_S, start_supervised
+from node.core.supervisor import RESTART, start_supervised
 from orca.model.event import EventKind, Severity
 
 
@@ -50,7 +50,7 @@ async def test_failed_task_restarts_and_others_keep_running(autojump_clock: Mock
 
 async def test_restart_backoff_is_capped_and_resets_after_a_long_run(autojump_clock: MockClock, events: Events) -> None:
     async def fails() -> None:
-        await trio.sleep(PAUSE_MAX_S + 1 if len(events.messages) == 9 else 0)
+        await trio.sleep(RESTART.max_s + 1 if len(events.messages) == 9 else 0)
         raise OSError("the disk is gone")
 
     with trio.move_on_after(400):

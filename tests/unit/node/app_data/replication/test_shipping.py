@@ -12,7 +12,7 @@ from node.app_data.replication.shipping import (
     GATHER_S,
     HEARTBEAT_S,
     OVERLAP_AFTER_S,
-    RETRY_MAX_S,
+    RETRY,
     Round,
     Shipping,
 )
@@ -145,7 +145,7 @@ def test_failing_standby_does_not_follow_and_is_retried_with_a_bounded_pause():
     for _ in range(50):
         shipping.on_failure("b", "it does not respond", 0.0)
     assert (report(shipping).following, report(shipping).failures) == ((), {"b": "it does not respond"})
-    assert shipping.next_offer_at("b") == RETRY_MAX_S
+    assert shipping.next_offer_at("b") == RETRY.max_s
 
 
 def test_snapshot_whose_response_was_lost_is_kept_as_a_parent():
