@@ -12,11 +12,11 @@ from node.api.query_param_types import ProjectReadQuery, RemoveQuery
 from node.api.routing import CHANGE_ERRORS, BodyKind, Call, NoBody, NoQuery, route
 from node.app_data.volumes.volume_inventory import InventoryRequest
 from node.app_data.volumes.volume_operations import VolumeOperations
-from orca.errors import AmbiguousNameError, InvalidRequestError, UpgradePendingError
+from orca.errors import AmbiguousNameError, InvalidRequestError
 from orca.model.volume_view import MoveRequest, StandbyRequest, VolumeChangeReply, VolumeRequest, VolumesReply
 
 _VARIABLES: Final = {"project": "the volume's project", "name": "the volume's name, as `GET /v1/volumes` lists it"}
-_ERRORS: Final = tuple(dict.fromkeys((AmbiguousNameError, UpgradePendingError, *CHANGE_ERRORS)))
+_ERRORS: Final = tuple(dict.fromkeys((AmbiguousNameError, *CHANGE_ERRORS)))
 
 
 class VolumesQuery(ProjectReadQuery, frozen=True, kw_only=True):

@@ -253,7 +253,6 @@ class PkiService:
                 f"this node owns the volumes of {', '.join(owned)}", hint=f"run `orca switchover {owned[0]}/` first"
             )
         await self._leave_raft_group()
-        await self._protect_volumes(self._node, is_forced=is_forced, by=Author(actor="leave", origin="local"))
         await self._request_removal(is_forced=is_forced)
         await self._store.save_own(msgspec.structs.replace(self._credentials.own, has_left=True))
         self.has_left = True

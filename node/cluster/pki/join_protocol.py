@@ -8,6 +8,7 @@ import structlog
 import trio
 
 from consensus.driver import ReplicaDriver
+from consensus.state.commands.base import SCHEMA
 from node.cluster.pki.certificate_issuer import Issuer
 from node.cluster.pki.cluster_ca import (
     certified_key,
@@ -41,6 +42,7 @@ from node.cluster.pki.peer_verification import verify_join_request, verify_offer
 from node.cluster.pki.tls_credentials import NodeCredentials
 from node.core.node_clock import time_for_token
 from node.mesh.length_prefixed_stream import FrameStream
+from node.mesh.release_check import too_old_error
 from orca.clock_rng_ids import Clock
 from orca.errors import (
     ConflictError,
@@ -144,6 +146,8 @@ class JoinServer:
             _log.warning("join rejected", address=address, token=request.token[:16], reason=error.message)
             raise
         try:
+            if request.schema < SCHEMA:
+                raise too_old_error(request.name[:64])
             key = verify_join_request(request, self._replica.state, self._credentials.cluster, self._clock.wall())
             await self._wait_for_key()
             certificate = await self._issuer.admit(request, key, address)

@@ -15,7 +15,6 @@ from typing import Final
 from cryptography import x509
 
 from consensus.state.cluster import ClusterState
-from consensus.state.commands.base import SCHEMA
 from consensus.state.handlers.nodes import unfinished_replicas
 from consensus.state.handlers.tokens import join_token_problem
 from consensus.state.records import NodeRecord
@@ -31,7 +30,6 @@ from node.cluster.pki.cluster_ca import (
     show_time,
 )
 from node.cluster.pki.messages import JOIN_VERSION, JoinRequest, Offer
-from node.mesh.release_check import too_old_error
 from orca.errors import ConflictError, ForbiddenError, InvalidRequestError, PeerProtocolError, RemovedError
 from orca.model.ids import ClusterId, NodeId
 from orca.model.join_token import JoinToken, hash_secret, short_fingerprint
@@ -222,8 +220,6 @@ def verify_join_request(request: JoinRequest, state: ClusterState, cluster: Clus
             f"{request.name} uses join protocol version {request.version}, this node uses {JOIN_VERSION}; "
             "install the same release on both"
         )
-    if request.schema < SCHEMA:
-        raise too_old_error(request.name[:64])
     if abs(request.wall_ms - now_ms) > CLOCK_SKEW_MAX_MS:
         raise clock_skew_error(request.name[:64], request.wall_ms, "the cluster node", now_ms)
     if len(request.wrap_key) != 32:

@@ -4,7 +4,6 @@ import math
 from contextlib import asynccontextmanager
 from types import SimpleNamespace
 
-import msgspec
 import pytest
 import trio
 from trio.testing import memory_stream_pair
@@ -88,10 +87,3 @@ async def test_ingress_gives_up_when_the_progress_ends(autojump_clock, nursery, 
     with pytest.raises(NotAvailableError, match="no standby has it"):
         await confirmations(nursery, node, stall)[0].confirm(HOLD)
     assert trio.current_time() == 630
-
-
-async def test_ingress_of_an_earlier_release_gets_only_the_confirmation(autojump_clock, nursery):
-    _, connect = confirmations(nursery, "b", progress_for_ten_minutes)
-    async with connect("a", None) as frames:
-        await frames.send((msgspec.msgpack.encode(HOLD),))
-        assert msgspec.msgpack.decode(await frames.receive(), type=WriteHold) == HOLD
