@@ -2,10 +2,14 @@
 
 import contextlib
 
+import msgspec
 import pytest
 
+from orca.model.spec import ContainerImage, PullPolicy, ServiceSpec
+from tests.process.daemon.test_registry_logins import DockerPeer
 from tests.support.hosts.releases import export_commit
-from tests.support.local_cluster import SETTLE_S, Cluster
+from tests.support.images import ensure_image, remove_by_label, why_no_docker
+from tests.support.local_cluster import CHANGED, SETTLE_S, Cluster
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.long
@@ -58,6 +62,34 @@ def test_node_that_is_upgraded_too_early_exits_and_its_release_starts_again(tmp_
         early.start()
         cluster.write("word", "after", through=early)
         cluster.wait_values("word", ["before", "after"])
+
+
+@pytest.mark.docker
+@pytest.mark.skipif(bool(why_no_docker()), reason=why_no_docker() or "an engine answers")
+def test_containers_outlast_a_refused_start_and_an_all_stop_upgrade(tmp_path):
+    image = ContainerImage(image=ensure_image(), pull=PullPolicy.NEVER, command=("sleep", "600"))
+    spec = ServiceSpec(name="sleeper", source=image, replicas=2)
+    with cluster_of(tmp_path, TOO_OLD, TOO_OLD) as cluster, contextlib.ExitStack() as cleanup:
+        cluster.nodes = [DockerPeer(node.directory, name=node.name, env=node.env) for node in cluster.nodes]
+        first, second = cluster.nodes
+        cleanup.callback(lambda: remove_by_label(f"orca.cluster={first.cluster}"))
+        cleanup.callback(cluster.kill_all)
+        cluster.start()
+        until(lambda: len(first.get("/v1/status").json()["nodes"]) == 2, "both nodes take replicas", SETTLE_S)
+        assert first.post("/v1/deploys", {"specs": [msgspec.to_builtins(spec)]}).status in CHANGED
+        until(lambda: len(first.started_at()) == 2, "both replicas run", SETTLE_S)
+        started_at = first.started_at()
+
+        assert second.stop() == 0
+        use(second, None)
+        assert_refuses_to_start(second)
+        assert first.started_at() == started_at
+
+        assert first.stop() == 0
+        use(first, None)
+        cluster.restart_dead()
+        cluster.write("word", "upgraded")
+        assert first.started_at() == started_at
 
 
 def test_straggler_of_an_all_stop_upgrade_is_rejected_once_and_admitted_with_0_6_0(tmp_path):

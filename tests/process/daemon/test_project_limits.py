@@ -2,12 +2,16 @@
 
 import json
 import re
+import subprocess
+import sys
 import threading
+from functools import partial
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
 
 from tests.process.daemon.repository import Repository
+from tests.support.commands import Finished
 from tests.support.daemon import running_node
 from tests.support.hosts.releases import export_commit
 from tests.support.http_client import fetch
@@ -153,11 +157,20 @@ def test_own_secrets_are_out_of_reach(node, token, receiver):
     assert "/notify.ops" not in node.get("/v1/secrets").text
 
 
+def released_cli(node, *args, stdin=b""):
+    """Run the CLI of the node's own release, because this one refuses a node that is too old."""
+    command = [sys.executable, "-m", "orca", *args]
+    environ = node.environ() | node.env
+    done = subprocess.run(command, input=stdin, cwd=node.directory, env=environ, capture_output=True, check=False)
+    return Finished(args, done.returncode, done.stdout.decode(), done.stderr.decode())
+
+
 @pytest.mark.parametrize(("release", "source"), [("dbbb153", "backup"), ("44ad23f", "data directory")])
 def test_own_secrets_of_a_release_are_moved(release, source, receiver, tmp_path):
     address, paths = receiver
     old = {"PYTHONSAFEPATH": "1", "PYTHONPATH": str(export_commit(release))}
     with running_node(needs_docker=False, env=old) as node, running_node(needs_docker=False, start=False) as restored:
+        node.cli = partial(released_cli, node)
         token = make_token(node)
         node.cli("alerts", "notify", "add", "ops", f"{address}/password").good()
         node.cli("secrets", "set", "--cluster", "eab", stdin=b"a2V5").good()
@@ -170,6 +183,7 @@ def test_own_secrets_of_a_release_are_moved(release, source, receiver, tmp_path)
             restored.env = {"ORCA_RECOVERY_KEY": key}
         node.stop()
         node.env = {}
+        del node.cli
         upgraded = restored if source == "backup" else node
         upgraded.start()
         until(lambda: moves(upgraded) == ["/eab", "/notify.ops"], "both secrets are moved")
