@@ -82,4 +82,8 @@ def _read_token(path: str) -> str:
             content = file.read(TOKEN_BYTES_MAX)
     except OSError as error:
         raise InvalidRequestError(f"cannot read the token file {path}: {error}") from error
-    return decode_text(content, path).partition("\n")[0].strip()
+
+    token = decode_text(content, path).partition("\n")[0].strip()
+    if not token:  # without one, a local command would have its user's rights instead of the token's
+        raise InvalidRequestError(f"the first line of the token file {path} is empty; expected orca-api-…")
+    return token

@@ -41,6 +41,12 @@ def test_token_is_the_first_line_of_its_file(tmp_path):
     assert find_credentials({"ORCA_TOKEN_FILE": str(tmp_path / "token")}).token == "orca-api-abc"
 
 
+def test_empty_token_file_is_rejected(tmp_path):
+    (tmp_path / "token").touch()
+    with pytest.raises(InvalidRequestError, match="is empty"):
+        find_credentials({"ORCA_TOKEN_FILE": str(tmp_path / "token")})
+
+
 def test_node_configuration_is_decoded_like_other_text():
     assert decode_config(b'\xef\xbb\xbf# note\rname = "n1"\r', filename="cluster.toml").name == "n1"
     with pytest.raises(InvalidConfigError, match=r"cluster\.toml:1"):

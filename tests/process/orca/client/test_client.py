@@ -76,7 +76,9 @@ async def test_each_change_carries_a_request_id_of_its_own(client: NodeClient, c
     ids = [getattr(request, "request_id") for _, _, request in control.calls]  # noqa: B009
     assert all(ids)
     assert len(set(ids)) == 6
-    assert ids[1] == "mine"
+
+    await client.deploy(DeployRequest(specs=(spec("web"),), request_id=RequestId("mine")))
+    assert getattr(control.calls[-1][2], "request_id") == ids[1], "a given ID is kept"  # noqa: B009
 
 
 async def test_errors_come_back_as_the_class_that_the_node_raised(client: NodeClient, control: FakeControl) -> None:

@@ -49,14 +49,24 @@ def test_address_is_printable_ascii(odd: str) -> None:
         check_source(f"https://git.example/a{odd}b", "main")
 
 
+def world_with(hook):
+    world = Admitted()
+    with_secret = cluster_with(HOOK.secret, HOOK.credentials).state
+    world.state.secrets, world.state.data_keys = with_secret.secrets, with_secret.data_keys
+    world.state.nodes.update(with_secret.nodes)
+    world.state.schema = SCHEMA
+    world.state.nodes = {key: replace(node, schema=SCHEMA) for key, node in world.state.nodes.items()}
+    world.state.webhooks[hook.id] = hook
+    return world
+
+
 @pytest.mark.parametrize(
     ("credentials", "said"), [(b"\xff", "shop/git is not valid UTF-8"), (b"token", "Not a directory")]
 )
 async def test_bad_credentials_or_a_failing_disk_fail_one_deploy(
     tmp_path: Path, nursery: trio.Nursery, monkeypatch, credentials: bytes, said: str
 ) -> None:
-    world = Admitted()
-    world.state.webhooks[HOOK.id] = HOOK
+    world = world_with(HOOK)
     (tmp_path / "file").touch()
     tell, told = trio.open_memory_channel[tuple[EventKind, str]](1)
 
@@ -91,13 +101,7 @@ def test_hook_gets_the_options_of_the_webhook(prune, rehearse):
 
 
 async def test_poll_tries_each_head_once_and_reports_an_outage_once(tmp_path, monkeypatch):
-    world = Admitted()
-    with_secret = cluster_with(HOOK.secret).state
-    world.state.secrets, world.state.data_keys = with_secret.secrets, with_secret.data_keys
-    world.state.nodes.update(with_secret.nodes)
-    world.state.schema = SCHEMA
-    world.state.nodes = {key: replace(node, schema=world.state.schema) for key, node in world.state.nodes.items()}
-    world.state.webhooks[HOOK.id] = replace(HOOK, credentials=None)
+    world = world_with(replace(HOOK, credentials=None))
     head, deployed, events = "good", [], []
 
     async def read_head(*_):
