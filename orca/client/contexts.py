@@ -94,10 +94,6 @@ class ContextStore:
         """Add `node` to `context`, if that is a saved one, in place of any entry with its address or ID."""
         self._change_nodes(context, lambda one: one.address == node.address or one.id == node.id != "", (node,))
 
-    def forget_node(self, context: str, node_id: str) -> None:
-        """Drop a removed node from `context`, if that is a saved one."""
-        self._change_nodes(context, lambda one: one.id == node_id, ())
-
     def _change_nodes(self, context: str, drops: Callable[[SavedNode], bool], added: tuple[SavedNode, ...]) -> None:
         def edit(saved: Contexts) -> None:
             if (found := saved.contexts.get(context)) is not None:

@@ -15,7 +15,6 @@ from orca.errors import InvalidRequestError
 if TYPE_CHECKING:
     from orca.http.connectors_and_listeners import Connect
 
-API_PORT: Final = DEFAULT_PORT
 SOCKET_NAME: Final = "api.sock"
 
 
@@ -88,7 +87,7 @@ def parse_address(text: str) -> NodeAddress:
         raise _bad(text, str(error)) from error
     if not host or parts.path not in {"", "/"} or parts.query or parts.username is not None or host.split() != [host]:
         raise _bad(text, "expected only a host and a port")
-    return NodeAddress(host=host, port=API_PORT if port is None else port, is_tls=parts.scheme == "https")
+    return NodeAddress(host=host, port=DEFAULT_PORT if port is None else port, is_tls=parts.scheme == "https")
 
 
 def default_data_dir(environ: Mapping[str, str]) -> Path:
@@ -114,7 +113,7 @@ def discover_node(node: str | None, environ: Mapping[str, str]) -> NodeAddress:
             return NodeAddress(socket_path=str(path))
     except OSError:
         pass  # missing, or owned by another user: fall back to TCP
-    return NodeAddress(host="127.0.0.1", port=API_PORT)
+    return NodeAddress(host="127.0.0.1", port=DEFAULT_PORT)
 
 
 def _bad(text: str, why: str) -> InvalidRequestError:

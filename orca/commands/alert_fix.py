@@ -84,12 +84,3 @@ def _symptom(
         if view.id in alert.services and view.ready < view.replicas and not view.is_job:
             return f"{display_name(view.id)} has {view.ready} of {view.replicas} replicas ready"
     return ""
-
-
-async def wait_until_resolved(client: NodeClient, alert: str, timeout_s: float = RESOLVE_TIMEOUT_S) -> bool:
-    """Return whether `alert` resolves within `timeout_s`."""
-    with trio.move_on_after(timeout_s):
-        while alert in {one.id for one in (await client.alerts()).alerts}:  # noqa: ASYNC110 - it can resolve without an event
-            await trio.sleep(POLL_S)
-        return True
-    return False

@@ -48,11 +48,6 @@ class IgnoreRules:
                 self._exceptions[index] = pattern
         self._matcher.Compile()
 
-    @property
-    def has_exceptions(self) -> bool:
-        """Whether any `!` pattern could re-include a path below an ignored directory."""
-        return bool(self._exceptions)
-
     def may_include_below(self, directory: str) -> bool:
         """Return whether the excluded `directory` has to be searched for paths that an exception includes."""
         for pattern in self._exceptions.values():

@@ -9,10 +9,6 @@ import msgspec
 
 from orca.model.ids import TokenId
 
-FINGERPRINT_LENGTH: Final = 26
-"""The first 16 bytes of the CA certificate's SHA-256, in unpadded lowercase base32."""
-SECRET_LENGTH: Final = 26
-"""128 bits in base 32."""
 TOKEN_ENV: Final = "ORCA_JOIN_TOKEN"  # noqa: S105 - the name of a variable
 _PATTERN: Final = re.compile(r"orca-([a-z2-7]{26})-([a-z2-7]{8,12})-([a-z2-7]{26})")
 

@@ -44,8 +44,3 @@ def exclusive_gpus(requests: tuple[DeviceRequest, ...]) -> GpuRequest | None:
     if len(requests) != 1 or not requests[0].is_nvidia_gpu or requests[0].device_ids or requests[0].count is None:
         return None
     return GpuRequest(count=requests[0].count)
-
-
-def read_devices(item: Item) -> GpuRequest | None:
-    """Read a Compose device list and return the GPUs that it reserves."""
-    return exclusive_gpus(read_device_requests(item))

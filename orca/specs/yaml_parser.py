@@ -66,14 +66,6 @@ class _FatalYamlError(Exception):
         self.allowed = allowed
 
 
-def parse_yaml(text: str, findings: Findings, interpolator: Interpolator) -> Node | None:
-    """Parse the single document in `text` and expand its variables, or record a problem and return None."""
-    documents = parse_documents(text, findings) or []
-    if len(documents) > 1:
-        findings.refuse(documents[1].line, "", "a second YAML document starts here", "one document per file")
-    return interpolate(documents[0], findings, interpolator) if len(documents) == 1 else None
-
-
 def interpolate(node: Node, findings: Findings, interpolator: Interpolator) -> Node:
     """Expand the variables in all values below `node`. Keys are never expanded."""
     value = node.value

@@ -17,12 +17,10 @@ from orca.specs.reader_types import ReadService
 from orca.specs.typed_cursor import Item, Section
 
 NETWORK_IGNORED: Final = {"enable_ipv4": "service discovery needs IPv4, so it is always enabled"}
-NETWORK_UNSUPPORTED: Final[dict[str, str]] = {}
 ATTACHMENT_IGNORED: Final = {
     "gw_priority": "Docker chooses the default gateway",
     "interface_name": "Docker names the interfaces",
 }
-ATTACHMENT_UNSUPPORTED: Final[dict[str, str]] = {}
 
 _MODES: Final = ("host", "none", "bridge")
 _LINKED_BRIDGE: Final = "bridge"
