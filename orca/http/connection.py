@@ -34,6 +34,7 @@ class HttpStream:
         self._response = response
         self._transport = transport
         self._pieces = response.aiter_stream()
+        self._is_unfinished = False
         self._is_interrupted = False
 
     def header(self, name: str) -> str | None:
@@ -47,11 +48,13 @@ class HttpStream:
         if self._is_interrupted:  # httpcore's iterator has ended, which would pass for the end of the body
             raise trio.BrokenResourceError("an earlier read of the response was interrupted")
 
+        self._is_unfinished = True
         self._is_interrupted = True
         with self._transport.our_errors():
             piece = await anext(self._pieces, None)
         self._is_interrupted = False
         if piece is None:
+            self._is_unfinished = False
             await self._response.aclose()
         return piece
 
@@ -70,9 +73,11 @@ class HttpStream:
 
     async def abandon(self) -> None:
         """Stop reading. httpcore's nested generators can be ended only by cancelling a read, and must not leak."""
+        if not self._is_unfinished:
+            return
         with trio.CancelScope(shield=True) as scope, contextlib.suppress(trio.BrokenResourceError, PeerProtocolError):
             scope.cancel()
-            while self.status != 101 and await self.receive() is not None:
+            while await self.receive() is not None:
                 pass
 
 

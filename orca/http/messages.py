@@ -38,7 +38,7 @@ class Request:
     """An HTTP request. `target` is as received; `path` and `query` are its parts.
 
     `segments` are the path segments, decoded separately so that an encoded slash stays within its segment. `peer`
-    identifies the client. `has_lowercase_headers` tells whether it sent every header name in lower case.
+    identifies the client.
     """
 
     def __init__(self, method: str, target: str, headers: Headers, peer: str, body: AsyncIterator[bytes]) -> None:
@@ -47,7 +47,6 @@ class Request:
         self.target = target
         self.headers = headers
         self.peer = peer
-        self.has_lowercase_headers = False
         self._body = body
         raw_path, _, raw_query = _origin_form(target).partition("?")
         self.segments = tuple(_decoded(part, raw_path) for part in raw_path.split("/")[1:])

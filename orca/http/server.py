@@ -146,9 +146,7 @@ class _Connection:
 
     def _request(self, head: h11.Request) -> Request:
         headers: Headers = tuple((name.decode("ascii"), value.decode("latin-1")) for name, value in head.headers)
-        request = Request(head.method.decode("ascii"), head.target.decode("ascii"), headers, self._peer, _Body(self))
-        request.has_lowercase_headers = all(name.islower() for name, _ in head.headers.raw_items())
-        return request
+        return Request(head.method.decode("ascii"), head.target.decode("ascii"), headers, self._peer, _Body(self))
 
     async def body_piece(self) -> bytes:
         """Return the next body chunk, or empty bytes at the end. Raises `InvalidRequestError`."""
