@@ -35,7 +35,7 @@ from node.cluster.membership.tags import own_tags
 from node.cluster.pki import messages as trust
 from node.cluster.pki.join_protocol import request_join
 from node.cluster.secrets.peer_rpc import SecretRequest, SecretResponse
-from node.ingress.acme import ChallengeResponse, ChallengeType
+from node.core.acme_challenge import ChallengeResponse, ChallengeType
 from node.ingress.certificates.signer import LeafRequest, LeafResponse
 from node.mesh.driver import MeshAddress
 from node.mesh.session import Abort, End, Leave, Ping, Priority, Send

@@ -1,159 +1,94 @@
-"""Run an ACME order on trio: HTTPS requests, delays and challenge responses."""
+"""Run an order or a query in an ACME process, and publish the challenge responses that it asks for."""
 
-import ssl
-from collections.abc import Awaitable, Callable, Iterable
-from typing import Final
-from urllib.parse import urlsplit
+import sys
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager, suppress
+from typing import ClassVar, Final
 
+import msgspec
 import trio
-from cryptography import x509
 
-from node.core.acme_challenge import ChallengeResponse, ChallengeType
-from node.ingress.acme.order_machine import (
-    Account,
-    AcmeResponse,
+from node.core.acme_challenge import ChallengeResponse
+from node.ingress.acme.messages import (
+    Failed,
     Issued,
-    OrderMachine,
-    OrderRejectedError,
-    SendRequest,
+    OrderCertificate,
+    QueryRenewal,
+    RenewalTime,
+    Reply,
+    Request,
     ServeChallenge,
-    Sleep,
 )
-from node.ingress.acme.renewal_info import certificate_id, read_renewal_url, read_window
-from orca.errors import NotAvailableError, PeerProtocolError
-from orca.http import HttpClient, HttpReply
+from orca.child_processes import helper_process
+from orca.errors import NotAvailableError, OrcaError
 from orca.model.units import WallMs
-from orca.version import VERSION
 
-REQUEST_S: Final = 30.0
-CONNECT_S: Final = 10.0
-ORDER_S: Final = 300.0
+REQUEST_S: Final = 300.0
 """Timeout for a whole order; a CA usually validates within seconds."""
-BODY_BYTES_MAX: Final = 256 * 1024
-HTTP_OK: Final = 200
-HEADERS: Final = (("user-agent", f"orca/{VERSION}"), ("accept-language", "en"))
 
 
-class AcmeClient:
-    """Client for one CA. `roots` (PEM), if given, replace the system trust store for its HTTPS endpoint."""
+class OrderRejectedError(OrcaError):
+    """The CA did not issue a certificate. `kind`: its error type (RFC 8555 §6.7). `retry_s`: its Retry-After."""
 
-    def __init__(self, account: Account, roots: str = "") -> None:
-        self._account = account
-        self._roots = roots
-        self._tls: ssl.SSLContext | None = None
-        self._clients: dict[str, HttpClient] = {}
+    code: ClassVar[str] = "certificate_refused"
+    http_status: ClassVar[int] = 502
 
-    async def order(
-        self,
-        domain: str,
-        request: bytes,
-        kinds: Iterable[ChallengeType],
-        show: Callable[[ChallengeResponse], Awaitable[None]],
-        *,
-        replaces: str = "",
-    ) -> bytes:
-        """Return the PEM chain for the CSR `request`. `show` returns once all nodes serve the challenge response.
-
-        `replaces` is the ID of the certificate being renewed. Raises OrderRejectedError, NotAvailableError if the CA is
-        unreachable, PeerProtocolError, and the errors of `show`.
-        """
-        flow = OrderMachine(self._account, domain, request, kinds, replaces=replaces)
-        came: AcmeResponse | None = None
-        try:
-            with trio.fail_after(ORDER_S):
-                while True:
-                    wish, came = flow.step(came), None
-                    match wish:
-                        case SendRequest():
-                            came = await self._send(wish)
-                        case Sleep():
-                            await trio.sleep(wish.seconds)
-                        case ServeChallenge():
-                            await show(wish.proof)
-                        case Issued():
-                            return wish.chain
-        except trio.TooSlowError as error:
-            raise OrderRejectedError(f"the CA did not issue a certificate for {domain} within {ORDER_S:g} s") from error
-        finally:
-            await self._close()
-
-    async def renewal_from(self, leaf: x509.Certificate) -> WallMs | None:
-        """Return the start of the CA's renewal window for `leaf` (RFC 9773); None if it suggests none.
-
-        Raises NotAvailableError, PeerProtocolError.
-        """
-        name = certificate_id(leaf)
-        try:
-            place = read_renewal_url((await self._send(SendRequest(url=self._account.directory))).body)
-            if not place or not name:
-                return None
-            came = await self._send(SendRequest(url=f"{place.rstrip('/')}/{name}"))
-            return read_window(came.body) if came.status == HTTP_OK else None
-        finally:
-            await self._close()
-
-    async def _close(self) -> None:
-        with trio.CancelScope(shield=True, deadline=trio.current_time() + 1.0):
-            for client in self._clients.values():
-                await client.aclose()
-        self._clients.clear()
-
-    async def _send(self, ask: SendRequest) -> AcmeResponse:
-        place = urlsplit(ask.url)
-        if place.scheme != "https" or not place.hostname:
-            raise PeerProtocolError(f"invalid URL {ask.url[:200]!r} from the CA: ACME requires https")
-        target = (place.path or "/") + (f"?{place.query}" if place.query else "")
-        client = self._clients.get(place.netloc)
-        if client is None:
-            client = self._clients[place.netloc] = HttpClient(
-                await self._connector(place.hostname, place.port or 443), host=place.netloc
-            )
-        reply = await _request(client, target, ask.body, place.netloc)
-        return AcmeResponse(
-            status=reply.status,
-            body=reply.body,
-            nonce=reply.header("replay-nonce") or "",
-            place=reply.header("location") or "",
-            retry_after=reply.header("retry-after") or "",
-        )
-
-    async def _connector(self, host: str, port: int) -> Callable[[], Awaitable[trio.abc.Stream]]:
-        if self._tls is None:
-            self._tls = await trio.to_thread.run_sync(_tls_context, self._roots)
-        tls = self._tls
-
-        async def connect() -> trio.abc.Stream:
-            with trio.fail_after(CONNECT_S):
-                bare = await trio.open_tcp_stream(host, port)
-                stream = trio.SSLStream(bare, tls, server_hostname=host, https_compatible=True)
-                try:
-                    await stream.do_handshake()
-                except BaseException:
-                    await trio.aclose_forcefully(stream)
-                    raise
-            return stream
-
-        return connect
+    def __init__(self, message: str, *, kind: str = "", retry_s: float = 0.0) -> None:
+        super().__init__(message)
+        self.kind = kind
+        self.retry_s = retry_s
 
 
-async def _request(client: HttpClient, target: str, body: bytes, host: str) -> HttpReply:
-    """Send a request, retrying once on a new connection if the pooled one was lost.
+async def order_certificate(order: OrderCertificate, publish: Callable[[ChallengeResponse], Awaitable[None]]) -> bytes:
+    """Return a new private key and its chain, in PEM. `publish` returns once the challenge response is served.
 
-    That is safe: if the CA received the first request, it rejects the reused nonce and the order retries.
+    Raises OrderRejectedError, NotAvailableError if the process fails, and the errors of `publish`.
     """
-    headers = (*HEADERS, ("content-type", "application/jose+json")) if body else HEADERS
-    method = "POST" if body else "GET"
-    reason = ""
-    for _ in range(2):
-        try:
-            return await client.request(
-                method, target, headers=headers, body=body, timeout_s=REQUEST_S, body_bytes_max=BODY_BYTES_MAX
-            )
-        except (trio.BrokenResourceError, OSError, trio.TooSlowError) as error:
-            reason = str(error.__cause__ or error) or type(error).__name__
-    raise NotAvailableError(f"cannot reach the CA at {host}: {reason}")
+    async with _acme_process() as process:
+        reply = await _exchange(process, order)
+        while isinstance(reply, ServeChallenge):
+            await publish(reply.response)
+            reply = await _exchange(process, None)
+    assert isinstance(reply, Issued), f"an order ended with {type(reply).__name__}"
+    return reply.pem
 
 
-def _tls_context(roots: str) -> ssl.SSLContext:
-    """Build the TLS context. Loading the system trust store takes tens of milliseconds."""
-    return ssl.create_default_context(cadata=roots or None)
+async def renewal_time(query: QueryRenewal) -> WallMs | None:
+    """Return when the CA wants a certificate to be renewed, if it says. Raises as `order_certificate` does."""
+    async with _acme_process() as process:
+        reply = await _exchange(process, query)
+    assert isinstance(reply, RenewalTime), f"a query ended with {type(reply).__name__}"
+    return reply.at_ms
+
+
+@asynccontextmanager
+async def _acme_process() -> AsyncIterator[trio.Process]:
+    with trio.move_on_after(REQUEST_S) as scope:
+        async with helper_process(
+            [sys.executable, "-P", "-m", "node.ingress.acme.client_process"],
+            start_error=lambda reason: NotAvailableError(f"cannot start the ACME process: {reason}"),
+        ) as process:
+            yield process
+    if scope.cancelled_caught:
+        raise OrderRejectedError(f"the CA did not finish within {REQUEST_S:g} s")
+
+
+async def _exchange(process: trio.Process, request: Request | None) -> Reply:
+    """Send `request`, or else the empty line that lets an order go on, and return the next reply."""
+    assert process.stdin is not None
+    assert process.stdout is not None
+    content = b"" if request is None else msgspec.json.encode(request)
+    with suppress(trio.BrokenResourceError):
+        await process.stdin.send_all(content + b"\n")
+
+    line = bytearray()
+    while not line.endswith(b"\n"):
+        chunk = await process.stdout.receive_some()
+        if not chunk:
+            raise NotAvailableError(f"the ACME process exited with code {await process.wait()}")
+        line += chunk
+
+    reply: Reply = msgspec.json.decode(line, type=Reply)
+    if isinstance(reply, Failed):
+        raise OrderRejectedError(reply.message, kind=reply.kind, retry_s=reply.retry_s)
+    return reply

@@ -7,6 +7,8 @@ from typing import Final
 import structlog
 import trio
 from cryptography import x509
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.serialization import Encoding
 
 from consensus.driver import ReplicaDriver
 from consensus.state.commands import (
@@ -21,23 +23,15 @@ from consensus.state.commands import (
 )
 from consensus.state.managed_domains import awaits_records, challenge_zone
 from consensus.state.records import IssuerRecord
-from node.cluster.pki.cluster_ca import show_time
+from node.cluster.pki.cluster_ca import encode_key, show_time
 from node.cluster.pki.data_keys import DataKeys
 from node.cluster.pki.renewal_policy import Lifetime, renew_at_ms, retry_s
+from node.core.acme_challenge import ChallengeResponse, ChallengeType
 from node.core.event_identity import Record
 from node.core.proposer import raise_if_rejected
 from node.core.wakeup import Wakeup
-from node.ingress.acme import (
-    AccountKey,
-    AcmeClient,
-    CertificateKey,
-    ChallengeResponse,
-    ChallengeType,
-    OrderRejectedError,
-    make_account_key,
-)
-from node.ingress.acme.order_machine import Account
-from node.ingress.acme.renewal_info import certificate_id
+from node.ingress.acme.driver import OrderRejectedError, order_certificate, renewal_time
+from node.ingress.acme.messages import Account, OrderCertificate, QueryRenewal
 from node.ingress.certificates.challenge_broadcast import ChallengeBroadcast
 from node.ingress.certificates.dns_hook import DnsHook
 from node.ingress.certificates.key_pair_validation import read_pair
@@ -126,8 +120,9 @@ class CertificateOrders:
         if domain is None or state.issuer is None or not self._is_issuer:
             return last
         try:
-            client = AcmeClient(await self._account(state.issuer), state.issuer.roots)
-            from_ms, now_ms = await client.renewal_from(self._leaf(domain)), self._clock.wall()
+            account = await self._account(state.issuer)
+            from_ms = await renewal_time(QueryRenewal(account=account, certificate=self._leaf(domain)))
+            now_ms = self._clock.wall()
             order = self._replica.state.orders.get(domain)
             if from_ms is not None and from_ms <= now_ms and order is not None and order.next_at_ms > now_ms:
                 command = OrderNow(
@@ -162,7 +157,7 @@ class CertificateOrders:
                 continue
             account = await self._account(issuer)
             self._busy.add(domain)
-            orders.start_soon(self._order, domain, account, issuer.roots)
+            orders.start_soon(self._order, domain, account)
         next_ms = min((one.next_at_ms for one in state.orders.values() if one.next_at_ms > now_ms), default=now_ms)
         return min(IDLE_S, max(1.0, (next_ms - now_ms) / 1000)) if next_ms > now_ms else IDLE_S
 
@@ -171,27 +166,29 @@ class CertificateOrders:
         digest = hashlib.sha256(f"{issuer.directory} {issuer.key_id}".encode()).hexdigest()
         secret = secret_id(ACME_PROJECT, f"account-{digest[:32]}")
         if secret not in self._replica.state.secrets:
+            key = encode_key(ec.generate_private_key(ec.SECP256R1()))
             command = PutSecrets(
                 request_id=RequestId(self._ids.fresh()),
                 at_ms=self._clock.wall(),
                 actor=f"node:{self._data_keys.node}",
-                entries=(self._encrypted(secret, make_account_key(), expected=0),),
+                entries=(self._encrypted(secret, key, expected=0),),
             )
             await self._propose(command)
         bound = issuer.binding_secret
         return Account(
             directory=issuer.directory,
-            key=AccountKey(self._decrypt(secret)),
+            key=self._decrypt(secret),
+            roots=issuer.roots,
             contacts=issuer.contacts,
             key_id=issuer.key_id,
             binding="" if bound is None else self._decrypt(bound).decode("ascii", "replace").strip(),
         )
 
-    async def _order(self, domain: str, account: Account, roots: str) -> None:
+    async def _order(self, domain: str, account: Account) -> None:
         """Claim, run and record one order. A failure does not affect other orders."""
         try:
             await self._propose(ClaimOrder(domain=domain, node=self._data_keys.node, at_ms=self._clock.wall()))
-            await self._settle(await self._run_order(domain, AcmeClient(account, roots)))
+            await self._settle(await self._run_order(domain, account))
         except OrcaError as error:
             # A new leader, no quorum or a claim by another node: the next pass re-evaluates.
             _log.info("certificate order postponed", domain=domain, reason=error.message)
@@ -199,9 +196,9 @@ class CertificateOrders:
             self._busy.discard(domain)
             self._decided.notify()
 
-    async def _run_order(self, domain: str, client: AcmeClient) -> SettleOrder:
+    async def _run_order(self, domain: str, account: Account) -> SettleOrder:
         """Run the order, record an event, and return the command that stores its result."""
-        key, kinds = CertificateKey(domain), self._kinds(domain)
+        kinds = self._kinds(domain)
         try:
             if not kinds:
                 raise OrderRejectedError(
@@ -213,9 +210,10 @@ class CertificateOrders:
                 async def show(proof: ChallengeResponse) -> None:
                     await (show_in_dns if proof.kind is ChallengeType.DNS else self._broadcast.publish)(proof)
 
-                pem = key.pem + await client.order(
-                    domain, key.request(), kinds, show, replaces=self._predecessor(domain)
+                order = OrderCertificate(
+                    account=account, domain=domain, kinds=kinds, predecessor=self._predecessor(domain)
                 )
+                pem = await order_certificate(order, show)
             now_ms = self._clock.wall()
             pair = read_pair(pem, pem, (domain,), now_ms)
         except OrcaError as error:
@@ -235,18 +233,19 @@ class CertificateOrders:
             ),
         )
 
-    def _predecessor(self, domain: str) -> str:
-        """Return the ID of the unexpired certificate that an order replaces; empty if there is none."""
+    def _predecessor(self, domain: str) -> bytes:
+        """Return the unexpired certificate that an order replaces, in PEM; empty if there is none."""
         order = self._replica.state.orders.get(domain)
         if order is None or (order.until_ms or 0) <= self._clock.wall():
-            return ""
+            return b""
         try:
-            return certificate_id(self._leaf(domain))
+            return self._leaf(domain)
         except (OrcaError, KeyError, ValueError):
-            return ""  # an unreadable certificate must not block its own replacement
+            return b""  # an unreadable certificate must not block its own replacement
 
-    def _leaf(self, domain: str) -> x509.Certificate:
-        return x509.load_pem_x509_certificates(self._decrypt(certificate_secret(domain)))[0]
+    def _leaf(self, domain: str) -> bytes:
+        chain = x509.load_pem_x509_certificates(self._decrypt(certificate_secret(domain)))
+        return chain[0].public_bytes(Encoding.PEM)
 
     def _kinds(self, domain: str) -> tuple[ChallengeType, ...]:
         """Return the challenge types to try, rotating the preferred one after each failure."""

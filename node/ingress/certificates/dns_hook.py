@@ -6,6 +6,7 @@ afterwards. On failure, its output is included in the event.
 
 import hashlib
 import subprocess
+from base64 import urlsafe_b64encode
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
 from functools import partial
@@ -15,8 +16,8 @@ import structlog
 import trio
 
 from consensus.state.public_address_records import ZoneRecord
-from node.ingress.acme import ChallengeResponse, OrderRejectedError
-from node.ingress.acme.jws_and_csr import base64url
+from node.core.acme_challenge import ChallengeResponse
+from node.ingress.acme.driver import OrderRejectedError
 from node.ingress.managed_dns.challenges import ZoneChallenges
 from orca.child_processes import run_program
 from orca.errors import OrcaError
@@ -50,7 +51,8 @@ class DnsHook:
 
         async def show(proof: ChallengeResponse) -> None:
             name = f"_acme-challenge.{proof.domain.removeprefix('*.')}"
-            record = (name, base64url(hashlib.sha256(proof.authorization.encode("ascii")).digest()))
+            digest = hashlib.sha256(proof.authorization.encode("ascii")).digest()
+            record = (name, urlsafe_b64encode(digest).decode().rstrip("="))
             records.append(record)
             await call("add", *record)
 

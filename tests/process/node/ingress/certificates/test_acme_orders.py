@@ -10,13 +10,13 @@ import trio
 from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.hashes import SHA256
+from josepy import decode_b64jose
 
 from consensus.driver import ReplicaDriver
 from consensus.state.commands import ClaimOrder, EncryptedEntry, IssuedCertificate, PutIssuer, SettleOrder
 from node.core.tls_key_loading import load_chain
 from node.core.wakeup import Wakeup
-from node.ingress.acme.jws_and_csr import from_base64url
-from node.ingress.acme.renewal_info import certificate_id
+from node.ingress.acme.library_extensions import certificate_id
 from node.ingress.certificates.acme_orders import CertificateOrders
 from node.ingress.certificates.challenge_broadcast import ChallengeBroadcast
 from node.ingress.certificates.dns_hook import DnsHook
@@ -61,13 +61,17 @@ async def test_certificate_is_ordered_at_once_when_the_ca_wants_it_and_not_befor
             return Response(body=msgspec.json.encode(urls))
         if request.path == "/order":
             await ordered.send(
-                msgspec.json.decode(from_base64url(msgspec.json.decode(await request.read(2**16))["payload"]))
+                msgspec.json.decode(decode_b64jose(msgspec.json.decode(await request.read(2**16))["payload"]))
             )
             await trio.sleep_forever()
         if request.path in {"/nonce", "/account"}:
-            return Response(headers=(("replay-nonce", "n"), ("location", f"https://localhost:{port}/account/1")))
+            return Response(
+                headers=(("replay-nonce", "bm9uY2U"), ("location", f"https://localhost:{port}/account/1")), body=b"{}"
+            )
         start = datetime.fromtimestamp(window["start"] / 1000, UTC)
-        return Response(body=msgspec.json.encode({"suggestedWindow": {"start": start, "end": start}}))
+        return Response(
+            body=msgspec.json.encode({"suggestedWindow": {"start": start, "end": start + timedelta(seconds=1)}})
+        )
 
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     load_chain(context, authority.chain("localhost"))
@@ -108,7 +112,7 @@ async def test_certificate_is_ordered_at_once_when_the_ca_wants_it_and_not_befor
         assert await orders.check_renewal_info("") == SHOP
         assert asked == ["/dir", f"/renewal/{certificate_id(x509.load_pem_x509_certificate(certificate))}"]
         assert member.state.orders[SHOP].next_at_ms == later_ms
-        window["start"] = now_ms - 1
+        window["start"] = now_ms - 2000
         await orders.check_renewal_info(SHOP)
         assert member.state.orders[SHOP].next_at_ms == now_ms
         nursery.start_soon(orders.run)

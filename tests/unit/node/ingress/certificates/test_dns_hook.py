@@ -4,9 +4,10 @@ import hashlib
 from pathlib import Path
 
 import pytest
+from josepy import encode_b64jose
 
-from node.ingress.acme import ChallengeResponse, ChallengeType, OrderRejectedError
-from node.ingress.acme.jws_and_csr import base64url
+from node.core.acme_challenge import ChallengeResponse, ChallengeType
+from node.ingress.acme.driver import OrderRejectedError
 from node.ingress.certificates.dns_hook import DnsHook
 
 PROOF = ChallengeResponse(domain="*.shop.example", kind=ChallengeType.DNS, token="t", authorization="t.thumb")
@@ -16,7 +17,7 @@ async def test_dns_record_is_added_before_validation_and_removed_afterwards(tmp_
     """RFC 8555 §8.4."""
     log = tmp_path / "log"
     hook = DnsHook(("sh", "-c", f'echo "$@" >> {log}', "hook"))
-    value = base64url(hashlib.sha256(b"t.thumb").digest())
+    value = encode_b64jose(hashlib.sha256(b"t.thumb").digest())
     async with hook.publisher() as show:
         await show(PROOF)
         assert log.read_text() == f"add _acme-challenge.shop.example {value}\n"
