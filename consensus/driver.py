@@ -21,7 +21,13 @@ from consensus.log_store_interface import LoadedLog, LogWrite, apply_write
 from consensus.pending_requests import PendingRequests
 from consensus.proposals_and_reads import RequestDriver
 from consensus.raft import (
+    Accepted,
+    Apply,
+    Effect,
     EntriesLearned,
+    Event,
+    LeaderChanged,
+    LogMessage,
     MembershipChanged,
     Message,
     MessageReceived,
@@ -29,11 +35,19 @@ from consensus.raft import (
     Outranked,
     PeerUnreachable,
     ProposalId,
+    ProposalLost,
     ProposalRejected,
+    Proposed,
+    ProposedMany,
     RaftMachine,
+    ReadReady,
+    ReadRejected,
+    RestoreSnapshot,
+    SaveFailed,
     SendMessage,
     SnapshotLearned,
     SnapshotTaken,
+    Tick,
     TransferRequested,
     blank_write,
     collect_write,
@@ -42,28 +56,13 @@ from consensus.raft import (
 from consensus.raft.effects import Contradicted
 from consensus.raft.events import OutlineLearned, Restarted, Stalled
 from consensus.recent_stalls import STALL_S, RecentStalls
-from consensus.replica import (
-    Accepted,
-    Apply,
-    Effect,
-    Event,
-    LeaderChanged,
-    LogMessage,
-    ProposalLost,
-    Proposed,
-    ProposedMany,
-    ReadReady,
-    ReadRejected,
-    Replica,
-    RestoreSnapshot,
-    SaveFailed,
-    Tick,
-)
+from consensus.replica import Replica
 from consensus.scheduler.context import SchedulingContext, build_context
 from consensus.scheduler.observed_state import ObservedState
 from consensus.scheduler.placement.capacity import NodeTable
 from consensus.state.cluster import ClusterState, Outcome
 from consensus.verdict.driver import VerdictDriver
+from orca.backoff import Backoff
 from orca.clock_rng_ids import Clock
 from orca.errors import ConflictError, OrcaError, StoreCorruptError, StoreFullError, StoreStalledError
 from orca.model.ids import LogIndex, NodeId, ServiceId
@@ -72,8 +71,8 @@ from orca.model.units import Instant
 BATCH_MAX = 1024
 """Proposals per write. Covers the whole queue, because a write costs the same for one proposal as for a hundred."""
 RETRY_S = 1.0
-RELOAD_S_MAX = 4.0
-"""Upper bound of the backoff, starting at `RETRY_S`, between attempts to use a failed disk."""
+RELOAD_BACKOFF = Backoff(first_s=RETRY_S, max_s=4.0)
+"""The pause between attempts to use a failed disk."""
 _HEARTBEAT_GRACE_S = 0.05
 _LONG_PLAN_S = 0.005
 _FAILED = (StoreCorruptError, StoreStalledError)
@@ -356,11 +355,11 @@ class ReplicaDriver(RequestDriver):
         trio.lowlevel.spawn_system_task(self._reload, self._reloading)
 
     async def _reload(self, scope: trio.CancelScope) -> None:
-        pause_s = RETRY_S
+        pause_s = RELOAD_BACKOFF.first_s
         with scope:
             while self._reloaded is None:
                 await trio.sleep(pause_s)
-                pause_s = min(2 * pause_s, RELOAD_S_MAX)
+                pause_s = RELOAD_BACKOFF.after_s(pause_s)
                 with suppress(OrcaError):
                     self._reloaded = await self._offload(self._load)
             self._wake.set()

@@ -94,7 +94,7 @@ class SnapshotMeta(msgspec.Struct, frozen=True, kw_only=True):
     """The last entry that a snapshot covers.
 
     `membership` is as of that entry. It is None in snapshots from releases that supported only one voter.
-    `landmarks` identify the history that led to it. Releases up to 0.5.0 drop them.
+    `landmarks` identify the history that led to it. Snapshots up to release 0.5.0 have none.
     """
 
     last_index: LogIndex

@@ -6,12 +6,11 @@ from collections.abc import Callable, Sequence
 import trio
 
 from consensus.pending_requests import PendingRequests, Promise, proposal_error
-from consensus.raft import MembershipChange, MembershipProposed
-from consensus.replica import Event, Proposed, ReadRequested, Replica
+from consensus.raft import Event, MembershipChange, MembershipProposed, Proposed, ReadRequested
+from consensus.replica import Replica
 from consensus.scheduler.observed_state import ObservedState
 from consensus.state.cluster import Outcome
 from consensus.state.commands import Command
-from consensus.state.handlers.image_pins import check_keeps_homes
 from consensus.state.schema import check_proposable
 from orca.errors import NotAvailableError, NotLeaderError, OrcaError, ProposalLostError
 from orca.model.ids import AllocationId, LogIndex
@@ -102,7 +101,6 @@ class RequestDriver:
         """
         for command in commands:
             check_proposable(self._replica.state, command)
-            check_keeps_homes(self._replica.state, command)
         if self._is_stopped:
             return [NotAvailableError("this node is shutting down and no longer accepts changes")] * len(commands)
         if self._is_unavailable:

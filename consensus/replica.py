@@ -7,7 +7,7 @@ applied by `apply_entries` when `Apply` is *performed*, not when Raft emits it.
 """
 
 from collections.abc import Callable, Iterable
-from typing import Final, TypeAlias
+from typing import Final
 
 import msgspec
 from msgspec.structs import replace
@@ -15,49 +15,24 @@ from msgspec.structs import replace
 from consensus.log_store_interface import Entry, EntryKind, LoadedLog, Snapshot
 from consensus.periodic_leader_tasks import LeaderTasks
 from consensus.raft import (
-    Accepted,
-    Apply,
-    LeaderChanged,
-    LogMessage,
+    Effect,
+    Event,
     ProposalId,
-    ProposalLost,
-    ProposalRejected,
     Proposed,
-    ProposedMany,
     RaftConfig,
     RaftMachine,
-    ReadReady,
-    ReadRejected,
-    ReadRequested,
-    RestoreSnapshot,
-    SaveEntries,
-    SaveFailed,
-    SaveHardState,
-    SaveSnapshot,
     SnapshotTaken,
-    Tick,
-)
-from consensus.raft import (
-    Effect as RaftEffect,
-)
-from consensus.raft import (
-    Event as RaftEvent,
 )
 from consensus.scheduler.observed_state import ObservedState
 from consensus.scheduler.planner import AT_ONCE, Planner
 from consensus.state.apply import apply
 from consensus.state.cluster import ClusterState, Outcome
-from consensus.state.commands import Command, decode_command, encode_command
+from consensus.state.commands import Command, CommitPlan, decode_command, encode_command
 from consensus.state.commands.spec_credentials import EncryptRevisions
-from consensus.state.schema_gates import SchemaGate
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
 from orca.clock_rng_ids import IdSource, Rng
 from orca.model.ids import LogIndex, NodeId, ServiceId
 from orca.model.units import Instant, WallMs
-
-Event: TypeAlias = RaftEvent
-Effect: TypeAlias = RaftEffect
-
 
 REVIEWS_MAX: Final = 32
 """Services per plan. The node does nothing else while it plans, and these take some tens of milliseconds."""
@@ -133,7 +108,7 @@ class Replica:
     def propose(self, command: Command) -> Proposed:
         """Return the event that proposes `command`; its ID identifies the response."""
         jump_ms = self.clock_jump_ms()
-        if jump_ms > 0 and self.state.schema >= SchemaGate.FUTURE_TIMES:
+        if jump_ms > 0:
             command = replace(command, doubted_ms=jump_ms)
         return Proposed(proposal_id=self.fresh_proposal_id(), payload=encode_command(command))
 
@@ -226,6 +201,9 @@ class Replica:
         if self._leads_since_ms is None or now_ms < self._leads_since_ms:
             self._leads_since_ms = now_ms
         if self._plan_in_flight is not None or not self.is_plan_due(now_ms):
+            return None
+        if self.state.schema < CommitPlan.since:
+            self._is_dirty = False  # the rise of the schema asks for the next plan
             return None
         plan = self.planner.plan(
             self.state,
@@ -321,29 +299,3 @@ class Replica:
         """Raise AssertionError if the machine or the state is inconsistent."""
         self.raft.check_invariants()
         self.state.check_invariants()
-
-
-__all__ = [
-    "Accepted",
-    "AppliedCommand",
-    "Apply",
-    "Effect",
-    "Event",
-    "LeaderChanged",
-    "LogMessage",
-    "ProposalLost",
-    "ProposalRejected",
-    "Proposed",
-    "ProposedMany",
-    "ReadReady",
-    "ReadRejected",
-    "ReadRequested",
-    "Replica",
-    "RestoreSnapshot",
-    "SaveEntries",
-    "SaveFailed",
-    "SaveHardState",
-    "SaveSnapshot",
-    "SnapshotTaken",
-    "Tick",
-]

@@ -179,12 +179,6 @@ class NotAvailableError(OrcaError):
     is_definite = True
 
 
-class UpgradePendingError(NotAvailableError):
-    """The request needs a feature that is off until every node is upgraded."""
-
-    code = "upgrade_pending"
-
-
 class NotLeaderError(NotAvailableError):
     """The node is not the Raft leader; nothing was proposed."""
 

@@ -1,8 +1,8 @@
 """Notice that a reader and its source have committed different entries.
 
 That happens if the only voter is restored from a snapshot and goes on while its readers are away. The source
-first compares outlines (`consensus.raft.divergence`). These checks remain for releases that send none, and for a voter
-that resumes from a memory snapshot in the middle of a term.
+first compares outlines (`consensus.raft.divergence`). These checks are for a voter that resumes from a memory snapshot
+in the middle of a term.
 """
 
 import zlib

@@ -22,7 +22,7 @@ class SnapshotPosition(msgspec.Struct, frozen=True, kw_only=True):
 class Follow(msgspec.Struct, frozen=True, kw_only=True, tag="follow"):
     """Request for everything after entry `after` of `term`; `partial` is a snapshot to resume.
 
-    `checksum` is that entry's, unless the reader has compacted it. Releases up to 0.5.0 send no `outline` of their log.
+    `checksum` is that entry's, unless the reader has compacted it.
     """
 
     epoch: int

@@ -247,7 +247,7 @@ def _judge(group: PostgresGroup, evidence: Evidence) -> _Verdict:
         return _Verdict.WORKS
     if evidence.is_primary_lost or findings == {PrimaryState.STUCK}:
         return _Verdict.FAILED
-    # The standbys of earlier releases do not probe. For them, a primary that still streams has only lost its daemon.
+    # For a standby that has no result of a probe, a primary that still streams has only lost its daemon.
     is_streaming = any(report.is_streaming and report.primary is PrimaryState.UNKNOWN for report in standbys)
     return _Verdict.WORKS if is_streaming else _Verdict.SUSPECT
 

@@ -10,7 +10,7 @@ a leader that lacks committed entries, even in a term that has had one. Raft wou
    log of the old epoch (`node.cluster.replication.quorum_recovery`).
 
 In a healthy group, rule 2 only rejects candidates that cannot win, deposed leaders and late messages. The proof of rule
-4 is a breach of Log Matching or of Leader Completeness. Releases up to 0.5.0 ignore outlines, and send none.
+4 is a breach of Log Matching or of Leader Completeness.
 """
 
 from msgspec.structs import replace

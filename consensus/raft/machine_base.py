@@ -38,6 +38,7 @@ from consensus.raft.quorum import VoteTally, reached_by_quorum
 from consensus.raft.request_ids_and_rejections import ProposalId, RejectReason
 from consensus.raft.restart_survey import RestartSurvey
 from consensus.raft.snapshot_transfer import PartialSnapshot
+from orca.backoff import Backoff
 from orca.clock_rng_ids import Rng
 from orca.model.ids import LogIndex, NodeId, Term
 from orca.model.units import Instant
@@ -426,9 +427,9 @@ class RaftCore:
         """
         committed_term = self._log.term_at(self._commit_index) or 0
         failed_terms = self.term - max(committed_term, self._term_at_start)
-        limit = self.config.election_backoff_max
-        doublings = min(max(0, failed_terms - _TERMS_WITHOUT_BACKOFF), limit)
-        return self.config.election_timeout_s * min(1 << doublings, limit)
+        timeout_s = self.config.election_timeout_s
+        backoff = Backoff(first_s=timeout_s, max_s=timeout_s * self.config.election_backoff_max)
+        return backoff.delay_s(max(0, failed_terms - _TERMS_WITHOUT_BACKOFF))
 
     def _has_quorum_contact(self, group: Membership | None = None) -> bool:
         """Return whether a quorum of `group` (default: the latest) responded within an election timeout (§6.2)."""

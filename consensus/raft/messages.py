@@ -53,8 +53,7 @@ class LogReport(msgspec.Struct, frozen=True, kw_only=True):
 class PreVote(_Message, frozen=True, kw_only=True, omit_defaults=True, tag="PreVote"):
     """Asks whether the recipient would vote for the sender in the next term (§9.6).
 
-    `term` is the sender's current term, not the one it would campaign in. With `restart` it is only that query:
-    releases before 0.3.0 close the stream on an unknown kind of message, but respond to this one with their term.
+    `term` is the sender's current term, not the one it would campaign in. With `restart` it is only that query.
     """
 
     last_index: _Index

@@ -50,12 +50,10 @@ class RestartSurvey:
         """Whether any peer has sent a message."""
         return bool(self._contacts)
 
-    def record(self, peer: NodeId, term: Term, report: LogReport | None) -> None:
-        """Record a response. Releases before 0.3.0 send no report."""
+    def record(self, peer: NodeId, term: Term, report: LogReport) -> None:
+        """Record a response."""
         self._responded[peer] = None
         self.term = max(self.term, term)
-        if report is None:
-            return
         log_end = LogEnd(report.last_term, report.last_index)
         if log_end > self.log_end:
             self.log_end, self._reported_voters = log_end, report.voters

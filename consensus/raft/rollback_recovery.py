@@ -51,7 +51,7 @@ from orca.model.units import Instant
 OBSERVERS_MAX: Final = 6
 """The number of other nodes that a sole voter asks."""
 _QUERY_TERM: Final = Term(0)
-"""The term of a PreVote that carries a query. Releases before 0.3.0 echo it, which identifies their response."""
+"""The term of a PreVote that carries a query."""
 
 
 class RollbackRecovery(Elections):
@@ -140,7 +140,7 @@ class RollbackRecovery(Elections):
 
     def _on_survey_reply(self, sender: NodeId, message: PreVoteReply) -> None:
         survey, report = self._survey, message.report
-        if survey is None or survey.is_complete or (report is not None and report.query_id != survey.query.query_id):
+        if survey is None or survey.is_complete or report is None or report.query_id != survey.query.query_id:
             return
         was_known = survey.is_rolled_back
         survey.record(sender, message.term, report)

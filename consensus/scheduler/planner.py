@@ -32,7 +32,6 @@ from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.commands import CommitPlan, Eviction, Move, RolloutUpdate
 from consensus.state.records import JobResult, RevisionRecord
 from consensus.state.replicated_data.lookup import GroupRecord
-from consensus.state.schema_gates import SchemaGate
 from consensus.state.volume_queries import describe_losses
 from orca.clock_rng_ids import IdSource
 from orca.model.allocation import TERMINAL_PHASES, Allocation, DesiredStatus
@@ -175,7 +174,7 @@ class Planner:
             obstacle = Blocker(reason=lack.reason)
         draft.forgets += need.forgets
         results = current_results(record, situation.allocations[record.id], situation.statuses)
-        if results != record.results and situation.state.schema >= SchemaGate.JOB_RESULTS:
+        if results != record.results:
             draft.results[record.id] = results
         if need.blocked:
             obstacle = Blocker(reason=need.blocked)

@@ -41,6 +41,7 @@ from consensus.state.commands import (
     VolumeCommand,
     WebhookCommand,
 )
+from consensus.state.commands.base import OLDEST_WORKING_SCHEMA
 from consensus.state.commands.deploy_order import BeginDeploy
 from consensus.state.commands.failover import FailoverCommand
 from consensus.state.commands.following import RecordTags, SkipImages
@@ -82,12 +83,11 @@ from consensus.state.handlers.results_and_validation import (
     check_text,
     check_time,
 )
-from consensus.state.handlers.revisions import REVISIONS_KEPT
 from consensus.state.handlers.scaling import apply_autoscale
 from consensus.state.handlers.secret_versions import settle_secret_versions
 from consensus.state.handlers.secrets import apply_secret
 from consensus.state.handlers.service_removal import expire_former_services
-from consensus.state.handlers.services import apply_service, is_up_to_date
+from consensus.state.handlers.services import apply_service
 from consensus.state.handlers.shared_domains import apply_domain, check_claims
 from consensus.state.handlers.spec_credentials import add_credential_key, encrypt_revisions
 from consensus.state.handlers.sso import apply_sso
@@ -98,7 +98,7 @@ from consensus.state.handlers.volume_moves import apply_move
 from consensus.state.handlers.volume_standbys import apply_standby
 from consensus.state.handlers.volumes import apply_volume
 from consensus.state.request_ids import REUSED, is_reused, record_digest
-from consensus.state.schema import explain_lag, schema_of
+from consensus.state.schema import explain_unfinished_upgrade, schema_of
 from consensus.state.schema_gates import SchemaGate
 from orca.model.ids import LogIndex, RequestId, StateRevision
 
@@ -182,11 +182,9 @@ def apply(state: ClusterState, index: LogIndex, command: Command) -> Outcome:
 
 def _check_stamps(state: ClusterState, command: Command, request_id: RequestId | None) -> None:
     needed = schema_of(command)
-    if needed > state.schema:
-        lag = explain_lag(state, needed) or "wait for the leader to upgrade the schema"
-        raise CommandRejected(
-            "not_available", f"this needs schema {needed}, but the cluster runs schema {state.schema}; {lag}"
-        )
+    # The logs of older schemas have many commands that this release would not propose there.
+    if needed > max(state.schema, OLDEST_WORKING_SCHEMA):
+        raise CommandRejected("not_available", explain_unfinished_upgrade(state, needed))
     check_time("at_ms", command.at_ms)
     if request_id is not None:
         check_text("request_id", request_id)
@@ -232,6 +230,3 @@ def _remember(state: ClusterState, request_id: RequestId, outcome: Outcome) -> N
             break
         state.request_changes -= len(state.requests.pop(oldest).changes)
         surplus -= 1
-
-
-__all__ = ["REVISIONS_KEPT", "apply", "is_up_to_date"]

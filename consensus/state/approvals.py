@@ -73,7 +73,7 @@ def approvals_of(state: ClusterState, project: ProjectName) -> frozenset[str]:
     """Return the approvals of `project`. Any thread may call it."""
     records = [one for one in tuple(state.services.values()) if one.spec.project == project]
     is_stored = state.schema >= SchemaGate.APPROVALS
-    return frozenset(key for one in records for key in (one.approved if is_stored else _derived(state, one)))
+    return frozenset(key for one in records for key in (one.approved if is_stored else derived_approvals(state, one)))
 
 
 def record_approvals(state: ClusterState, specs: Iterable[ServiceSpec], *, approves: bool) -> bool:
@@ -95,13 +95,6 @@ def record_approvals(state: ClusterState, specs: Iterable[ServiceSpec], *, appro
     return is_changed
 
 
-def adopt_approvals(state: ClusterState, schema: int) -> None:
-    """Store the derived approvals if the state, which is about to move to `schema`, has none yet."""
-    for record in list(state.services.values()) if state.schema < SchemaGate.APPROVALS <= schema else ():
-        if approved := _derived(state, record):
-            state.services[record.id] = replace(record, approved=tuple(sorted(approved)))
-
-
 def _chosen(state: ClusterState, spec: ServiceSpec) -> set[str]:
     """Whoever starts a run has not chosen what it inherits from a service."""
     found = destinations(spec)
@@ -111,8 +104,11 @@ def _chosen(state: ClusterState, spec: ServiceSpec) -> set[str]:
     return found
 
 
-def _derived(state: ClusterState, record: ServiceRecord) -> set[str]:
-    """Scaling and restarts can push the last deploy out of the history. Only a limited token is then a suspect."""
+def derived_approvals(state: ClusterState, record: ServiceRecord) -> set[str]:
+    """Return the approvals of a service from before schema 3, judging by who deployed its revisions.
+
+    Scaling and restarts can push the last deploy out of the history. Only a limited token is then a suspect.
+    """
     trusted = [one for one in record.revisions if one.is_deploy and is_unlimited(state, one.actor)]
     oldest, limits = record.revisions[0], [one.projects for one in tuple(state.api_tokens.values())]
     limits += [one.projects for one in tuple(state.webhooks.values())]

@@ -239,15 +239,6 @@ class ClusterState(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         self._check_trust()
         self._check_sso()
         self._check_secret_versions()
-        assert self.schema > 2 or not self.deploy_marks, "deploy marks need schema 3"
-        assert self.schema > 3 or not (self.releases or self.restores), "releases and restores need schema 4"
-        assert self.schema > 3 or not self.project_copies, "previews need schema 4"
-        assert self.schema > 4 or not self.expired_copies, "the names of expired previews need schema 5"
-        assert self.schema > 4 or not self.former_services, "former services need schema 5"
-        assert self.schema > 4 or not self.data_settings, "data settings need schema 5"
-        assert self.schema > 5 or not self.independent_projects, "independent projects need schema 6"
-        assert self.schema > 5 or not self.updates, "updates need schema 6"
-        assert self.schema > 5 or not self.followed, "followed projects need schema 6"
         assert all(one.name == name for name, one in self.dns_zones.items()), "a zone is stored under the wrong key"
         assert all(one.address == ip for ip, one in self.floating_ips.items()), "a floating IP has the wrong key"
         assert len(self.audit) <= AUDIT_KEPT + TRIM_BATCH, "audit log exceeds its limit"
@@ -282,9 +273,6 @@ class ClusterState(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
             assert kept.id == volume, f"volume {volume} is stored under the wrong key"
             intact = (home.node for home in kept.homes if home.node not in kept.lost)
             assert all(node not in self.revoked for node in intact), f"{volume} is on a removed node"
-            assert self.schema > 1 or not (kept.path or kept.locations or kept.engine_name), (
-                f"{volume} has fields of schema 2"
-            )
         for service, removed in self.removed.items():
             assert removed.service == service, f"removed {service} is stored under the wrong key"
         for project, lock in self.locks.items():
@@ -345,14 +333,12 @@ class ClusterState(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
             assert lease.renewed_clock_ms <= self.clock_ms, f"lease {name} was renewed in the future"
 
     def _check_sso(self) -> None:
-        assert self.schema > 4 or not (self.settings.sso or self.sso_rules), "single sign-on needs schema 5"
         assert self.settings.sso or not self.sso_users, "single sign-on is off, but has users"
         for name, user in self.sso_users.items():
             assert any(principal in self.sso_rules for principal in user.principals), f"no rule admits {name}"
         for token in self.api_tokens.values():
             assert not token.user or token.user in self.sso_users, f"session {token.id} has outlived its user"
 
-        assert self.schema > 5 or not self.former_sso_users, "former users need schema 6"
         users = [*self.sso_users.items(), *self.former_sso_users.items()]
         names = [name for present, user in users for name in (present, *user.former_names)]
         assert len(names) == len(set(names)), "two users share a name"
@@ -381,7 +367,6 @@ class ClusterState(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
 
     def _check_secret_versions(self) -> None:
         pinned = {pin.key for revision in self.retained_revisions() for pin in revision.pins}
-        assert self.schema > 2 or not pinned, "a revision has fields of schema 3"
         stored = {one.pin.key for one in self.secrets.values()} | self.secret_versions.keys()
         assert pinned <= stored, f"pinned secrets are missing: {sorted(pinned - stored)}"
         for key, version in self.secret_versions.items():

@@ -28,7 +28,7 @@ def why_not_followed(state: ClusterState, record: ServiceRecord) -> str:
             return "the image was built here"
         # Any other image may have been pulled, from a registry that could not confirm it at the time.
         if state.schema < SchemaGate.FAILED_CHECKS:
-            return "its registry has not confirmed the image; Orca asks again once every node is upgraded"
+            return "its registry has not confirmed the image"
     if parse_reference(source.image).digest:
         return "the image is named by its digest"
     if not source.digest:

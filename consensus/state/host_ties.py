@@ -128,12 +128,6 @@ def settle_home(state: ClusterState, placement: Allocation) -> None:
         state.services[record.id] = replace(record, home=placement.node)
 
 
-def adopt_homes(state: ClusterState) -> None:
-    """Migrate to schema 3: a service is at home where it runs."""
-    for record in list(state.services.values()):
-        choose_home(state, record.id, record.spec, None)
-
-
 def _running_node(state: ClusterState, service: ServiceId) -> NodeId | None:
     placed = [one for one in state.allocations_of(service) if one.desired is DesiredStatus.RUNNING]
     return max(placed, key=lambda one: one.created_at_ms).node if placed else None

@@ -3,14 +3,13 @@
 They are stored under a prefix that no project can have, so no reference in a spec resolves to them. Users still set,
 list and remove them by their *public* ID, without the prefix.
 
-Until `SchemaGate.OWN_SECRETS`, and for a moment after a user has named an existing secret for such a purpose, one is
+After an upgrade from schema 2 or older, and after a user has named an existing secret for such a purpose, one is
 still under its public ID. A member then moves it (`MoveSecret`); meanwhile nodes withhold it from services.
 """
 
 from typing import Final
 
 from consensus.state.cluster import ClusterState
-from consensus.state.schema_gates import SchemaGate
 from consensus.state.secret_pins import secret_names, users_of
 from orca.model.ids import ProjectName, SecretId
 from orca.model.secrets import find_secret, secret_id, split_secret_id
@@ -44,8 +43,6 @@ def withheld(state: ClusterState) -> set[SecretId]:
 
 def movable(state: ClusterState) -> list[SecretId]:
     """Return the secrets to move now. A webhook's secret stays while a service of its own project uses it."""
-    if state.schema < SchemaGate.OWN_SECRETS:
-        return []
     signing = {one.secret for one in state.webhooks.values() if not one.secret.startswith(OWN_PREFIX)}
     signing -= {one.credentials for one in state.webhooks.values()}
     found = withheld(state) | {one for one in signing if not users_of(state, one)}

@@ -72,8 +72,6 @@ def _name_advice(
         return f"allowed projects: {', '.join(limit)}"
 
     form = f"{source}{SEPARATOR}LABEL"
-    if state.schema < SchemaGate.TEAM_PREVIEWS:
-        return f"a preview named {form} works once every node is upgraded; until then, the limit must name it"
     if named_source(project) == source and project in state.independent_projects:
         return f"another project has or had that name, so name the preview {form} with another label"
     return f"name the preview {form}, such as {source}{SEPARATOR}staging, in lowercase letters, digits and hyphens"

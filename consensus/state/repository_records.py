@@ -33,7 +33,7 @@ class ItemStatus(_Record, frozen=True, kw_only=True):
     method: str = ""
     failure: str = ""
     omissions: tuple[str, ...] = ()
-    """The application's data that the backup lacks. Set only from `SchemaGate.BACKUP_OMISSIONS` on."""
+    """The application's data that the backup lacks."""
 
 
 class Verification(_Record, frozen=True, kw_only=True):

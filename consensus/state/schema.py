@@ -1,88 +1,43 @@
-"""Compatibility between releases: the command schema and when it may be raised.
+"""The state's schema: when it may be raised, and which commands may be proposed until then.
 
-A *schema* is the set of commands and fields that `apply` knows, and their effects. A release supports all schemas up to
-`commands.base.SCHEMA`. The state holds the active one, which starts at 1 and changes only with `RaiseSchema`. Until
-then a newer release behaves like the older one:
+A *schema* is the set of commands and fields that `apply` knows, and their effects. A release applies the entries of all
+schemas up to `commands.base.SCHEMA`, each as the release that wrote it did. The state holds the active one. A new
+cluster starts at `SCHEMA`, and an existing one moves there with `RaiseSchema`:
 
 1. On startup a node reports the latest schema that it supports (`AdmitNode`, `RedeemJoinToken`). A node that does not
    support the active schema is not admitted.
 2. The leader proposes `RaiseSchema(to)` once every admitted node supports it, including dead ones (`raisable_schema`;
-   remove a node that will not return). `apply` checks this again, using only the state.
+   remove a node that will not return). `apply` checks this again, and runs `consensus.state.migrations`.
 3. A command or field newer than the active schema is not proposed (`check_proposable`), and `apply` rejects it if it
    is.
 4. A node that meets an unknown tag, field or schema stops applying. It must never skip what others apply.
+
+Below `OLDEST_WORKING_SCHEMA`, rule 3 leaves only the commands that finish the upgrade, and the leader plans nothing.
+So no other code has to behave like an older release, and no replica moves off a node that has yet to start again.
 
 A new schema is needed for a new command, a new field in a command or record, and any change to what `apply` does for an
 existing command, including its limits. Such a change must compare `state.schema` with its `SchemaGate` first, so that
 all releases behave the same at the same log index.
 """
 
-import re
-from collections.abc import Iterable
-from typing import Final
-
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import base
 from consensus.state.commands.base import CommandStruct
-from consensus.state.commands.image_pins import PinImage
-from consensus.state.commands.restores import RestoreProject
 from consensus.state.commands.services_and_plans import PutServices
-from consensus.state.schema_gates import SchemaGate
 from orca.errors import NotAvailableError
 from orca.model.compatibility.fields import fields_of, used_fields
-from orca.model.failover import DEFAULT_SNAPSHOT_EVERY_S
 from orca.model.ids import NodeId
-from orca.model.published_ports import loopback_relays_of
-from orca.model.spec import ServiceSpec
-
-_CRON_SINCE_2: Final = re.compile(r"@midnight|@annually|\b(?!(?:sun|0+)-)\w+-(?:sun|0+)\b\S*\s*$", re.IGNORECASE)
-"""Cron forms that a leader of schema 1 would store but never run: two shorthands, and ranges that end on Sunday."""
-
-
-def schema_of_spec(spec: ServiceSpec) -> int:
-    """Return the oldest schema that has every field that `spec` uses."""
-    schemas = [field.since.schema for field in used_fields(spec)]
-
-    # Older nodes can decode these two, but would do the wrong thing with them.
-    if spec.schedule is not None and _CRON_SINCE_2.search(spec.schedule.cron):
-        schemas.append(2)
-    if spec.relayed_ports and loopback_relays_of(spec):
-        schemas.append(SchemaGate.LOOPBACK_RELAYS)
-    return max(schemas)
-
-
-def _failover_key(spec: ServiceSpec) -> str:
-    """Return the key of the newest setting of failover, history or held responses in `spec`; empty if it has none."""
-    if spec.failover is not None and spec.failover.disposable:
-        return "failover.disposable"
-    if spec.ingress.tunnel is not None:
-        return "ingress.tunnel"
-    if spec.failover is not None and spec.failover.snapshot_every_s != DEFAULT_SNAPSHOT_EVERY_S:
-        return "failover.snapshot_every"
-    if spec.ingress.unheld_ports:
-        return "ingress.unheld_ports"
-    if spec.failover is not None:
-        return spec.failover.key
-    rules = (spec.ingress.rules, *(route.rules for route in spec.routes))
-    return "hold" if any(one is not None and one.hold is not None for one in rules) else ""
 
 
 def schema_of(command: CommandStruct) -> int:
-    """Return the schema that `command` requires."""
+    """Return the oldest schema in which `command` may be proposed."""
     needed = command.since
     if isinstance(command, PutServices):
-        needed = max([needed, *(schema_of_spec(entry.spec) for entry in command.entries)])
-        if command.copy is not None and command.copy.budget_bytes is not None:
-            needed = max(needed, SchemaGate.PREVIEW_BUDGETS)
-    if isinstance(command, PinImage) and command.pin.architectures:
-        needed = SchemaGate.ARCHITECTURES
-    if isinstance(command, PinImage) and command.pin.version:
-        needed = SchemaGate.IMAGE_VERSIONS
-    goals = command.goals.values() if isinstance(command, RestoreProject) else ()
-    if any(goal.is_removed or goal.has_earlier_secrets for goal in goals):
-        needed = SchemaGate.FORMER_SERVICES
+        for entry in command.entries:
+            needed = max([needed, *(field.since.schema for field in used_fields(entry.spec))])
     if not command.fields_since:
         return needed
+
     for field in fields_of(type(command)):
         if field.name in command.fields_since and getattr(command, field.name) != field.default:
             needed = max(needed, command.fields_since[field.name])
@@ -114,13 +69,14 @@ def explain_lag(state: ClusterState, schema: int) -> str:
     return f"update {names}{more}, or remove nodes that will not return"
 
 
-def explain_failover_lag(state: ClusterState, specs: Iterable[ServiceSpec]) -> str:
-    """Return why this cluster cannot store the `failover` or `hold` of `specs` yet; empty if it can."""
-    for spec in specs:
-        if (key := _failover_key(spec)) and (needed := schema_of_spec(spec)) > state.schema:
-            lag = explain_lag(state, needed) or "wait for the leader to upgrade the schema"
-            return f"`{key}` works only once every node is upgraded; {lag}"
-    return ""
+def explain_unfinished_upgrade(state: ClusterState, needed: int) -> str:
+    """Say why a command that needs the schema `needed` is not accepted yet, and what to do."""
+    if not state.nodes:
+        return "this node has yet to receive the cluster's state; try again in a moment"
+    lag = explain_lag(state, needed) or "try again in a moment"
+    if state.schema < base.OLDEST_WORKING_SCHEMA:
+        return f"the cluster accepts no changes and replaces no replicas until its upgrade is finished; {lag}"
+    return f"this needs schema {needed}, but the cluster runs schema {state.schema} until every node supports it; {lag}"
 
 
 def check_proposable(state: ClusterState, command: CommandStruct) -> None:
@@ -130,8 +86,4 @@ def check_proposable(state: ClusterState, command: CommandStruct) -> None:
     """
     needed = schema_of(command)
     if needed > state.schema:
-        lag = explain_lag(state, needed) or "wait for the leader to upgrade the schema"
-        raise NotAvailableError(
-            f"this needs schema {needed}, but the cluster runs schema {state.schema} until every node supports "
-            f"it; {lag}"
-        )
+        raise NotAvailableError(explain_unfinished_upgrade(state, needed))

@@ -87,7 +87,7 @@ def store_user(state: ClusterState, name: str, user: SsoUserRecord, stored: list
 
 
 def _rename_records(state: ClusterState, old_name: str, name: str) -> None:
-    for table in _owned_tables(state):
+    for table in owned_tables(state):
         for record in list(table.values()):
             if record.owner == old_name:
                 creator = f"sso:{name}" if record.created_by.startswith("sso:") else record.created_by
@@ -107,7 +107,7 @@ def remove_user(state: ClusterState, name: str) -> None:
 
 def prune_former_users(state: ClusterState) -> None:
     """Forget the former users who own nothing. The limits of tokens and webhooks therefore bound their number."""
-    owners = {record.owner for table in _owned_tables(state) for record in table.values()}
+    owners = {record.owner for table in owned_tables(state) for record in table.values()}
     state.former_sso_users = {name: user for name, user in state.former_sso_users.items() if name in owners}
 
 
@@ -130,35 +130,6 @@ def token_of(state: ClusterState, actor: str) -> ApiTokenRecord | None:
     return next((token for token in state.api_tokens.values() if token.name == name), None)
 
 
-def adopt_owners(state: ClusterState, schema: int) -> None:
-    """Derive issuers, owners and former users if the state, which is about to move to `schema`, has none yet."""
-    if not state.schema < SchemaGate.SSO_SUBJECTS <= schema:
-        return
-
-    issuer = "" if state.settings.sso is None else state.settings.sso.issuer
-    state.sso_users = {name: replace(user, issuer=issuer) for name, user in state.sso_users.items()}
-
-    # API tokens come first and in the order of their creation, so each has its owner before its own creations ask.
-    for table in _owned_tables(state):
-        for record in list(table.values()):
-            owner = _derived_owner(state, record)
-            table[record.id] = replace(record, owner=owner)
-            if owner and owner not in state.sso_users:
-                former = SsoUserRecord(principals=(), signed_in_at_ms=record.created_at_ms, issuer=issuer)
-                state.former_sso_users[owner] = former
-
-
-def _derived_owner(state: ClusterState, record: OwnedRecord) -> str:
-    if isinstance(record, ApiTokenRecord) and record.user:
-        return ""  # a session ends with its user
-    if record.created_by.startswith("sso:"):
-        return record.created_by.removeprefix("sso:")
-
-    # A younger token has only taken the name of the creator.
-    token = token_of(state, record.created_by)
-    return token.owner if token is not None and token.created_at_ms <= record.created_at_ms else ""
-
-
-def _owned_tables(state: ClusterState) -> tuple[dict[Any, Any], ...]:
+def owned_tables(state: ClusterState) -> tuple[dict[Any, Any], ...]:
     """Return the tables of `OwnedRecord`s."""
     return state.api_tokens, state.join_tokens, state.webhooks

@@ -23,10 +23,7 @@ LEADER_HEARD_S: Final = 5.0
 
 
 class RecoveryStatus(msgspec.Struct, frozen=True, kw_only=True):
-    """A node's self-reported log position, and the `leader` that it has heard from recently.
-
-    Releases up to 0.5.0 send no `outline`.
-    """
+    """A node's self-reported log position, and the `leader` that it has heard from recently."""
 
     node: NodeId
     epoch: int

@@ -14,6 +14,7 @@ from typing import Final
 import structlog
 import trio
 
+from consensus.founding import founding_write
 from node.agent.agent import Agent
 from node.agent.host_address import HostAddress
 from node.agent.migrations import migrate
@@ -193,6 +194,8 @@ async def serve_node(
         address = HostAddress(config, environment)
         started = StartupTrust(address.config, environment, clock, ids, name)
         with FileLogStore.open(environment) as log:
+            if started.kept.founding() is not None and not log.load().last_index:
+                log.write(founding_write([started.identity.node]))
             agent = Agent(address, directory, log, started, trio.Event() if told is None else told)
             await agent.run(task_status, proxy_nursery)
     if proxy_nursery is not None:

@@ -1,4 +1,4 @@
-"""Refuse the first start of this release beside nodes that are too old for it.
+"""Refuse the first start of this release beside nodes that are too old for it, and report those that are away.
 
 The mesh rejects such nodes at any time. A node that was upgraded ahead of them would therefore run cut off from its
 cluster, and stop its singletons and other replicas that need the cluster. It exits before it acts on any replica
@@ -6,16 +6,19 @@ instead, so that its previous release can take over again. A node that has regis
 one straggler must not keep the upgraded nodes from restarting.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from typing import Final
 
 from consensus.state.cluster import ClusterState
-from consensus.state.commands.base import SCHEMA
+from consensus.state.commands.base import OLDEST_WORKING_SCHEMA
+from consensus.state.schema import explain_lag
 from node.mesh.driver import Mesh
 from node.mesh.release_check import too_old_error
 from node.mesh.rpc import ask_all
 from node.mesh.stream_purpose import Purpose
 from orca.errors import ConflictError
+from orca.model.doctor import Finding
+from orca.model.event import Severity
 from orca.model.ids import NodeId
 from orca.version import VERSION
 
@@ -34,7 +37,7 @@ async def check_peer_releases(mesh: Mesh, state: ClusterState, join_peers: Itera
 
     if state.nodes:
         # A record may be behind its node, but is never ahead of it.
-        suspects = {node for node, record in state.nodes.items() if record.schema < SCHEMA}
+        suspects = {node for node, record in state.nodes.items() if record.schema < OLDEST_WORKING_SCHEMA}
         await ask_all(suspects - {mesh.node}, connect, CONNECT_S)
     else:
         # This node is joining, and any one response shows what the cluster runs.
@@ -46,4 +49,15 @@ async def check_peer_releases(mesh: Mesh, state: ClusterState, join_peers: Itera
         raise ConflictError(
             too_old_error(f"node {name}").message,
             hint="this daemon has stopped no container, and the release that ran here before can start again",
+        )
+
+
+def upgrade_findings(state: ClusterState) -> Iterator[Finding]:
+    """Yield a finding while nodes of an older release keep the state from being migrated."""
+    if lag := explain_lag(state, OLDEST_WORKING_SCHEMA):
+        yield Finding(
+            severity=Severity.ERROR,
+            subject="the cluster",
+            message="accepts no changes and replaces no replicas until its upgrade is finished",
+            mend=lag,
         )

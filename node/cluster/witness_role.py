@@ -17,7 +17,7 @@ import trio
 from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
-from consensus.state.commands.base import SCHEMA
+from consensus.state.commands.base import OLDEST_WORKING_SCHEMA
 from consensus.state.handlers.nodes import witness_obstacle
 from node.cluster.fact_publisher import LocalNode
 from node.core.wakeup import Wakeup
@@ -56,7 +56,7 @@ def prepare_role(config: NodeConfig, data_path: Path, *, is_new: bool) -> NodeCo
 def wanted_role(config: NodeConfig, state: ClusterState, node: NodeId) -> bool | None:
     """Return whether `node` should be recorded as a witness; None to leave its record as it is."""
     # The state is migrated only once every node has registered, and until then it may reject a role.
-    if config.witness is None or state.schema < SCHEMA:
+    if config.witness is None or state.schema < OLDEST_WORKING_SCHEMA:
         return None
     return config.witness and not why_not_witness(state, node)
 

@@ -12,6 +12,7 @@ from node.api.routing import routes_of
 from node.app_data.drill_findings import drill_findings
 from node.cluster.pki.ca_expiry import ca_ends
 from node.cluster.setup import ClusterServices
+from node.cluster.upgrade_check import upgrade_findings
 from node.core.callback_hooks import Hook
 from node.core.node_clock import is_in_doubt
 from node.core.public_address.views import address_findings
@@ -189,6 +190,7 @@ class Monitoring:
         denied = await destination_findings(self._monitored.network.egress)
         state = self._cluster.replica.state
         findings = (*drill_findings(state), *reply.findings, *denied, *backups, *project_findings(state))
+        findings += tuple(upgrade_findings(state))
         findings += tuple(stray_data_findings(state, self._context.observed.statuses))
         findings += tuple(public_port_findings(state))
         findings += tuple(ca_findings(ca_ends(state), self._context.clock.wall()))

@@ -9,7 +9,6 @@ from types import MappingProxyType
 
 import msgspec
 
-from consensus.state.apply import is_up_to_date
 from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.commands import PutServices, RollbackService, SpecEntry
 from consensus.state.failover_deploy_checks import failover_conflict
@@ -18,7 +17,7 @@ from consensus.state.handlers.deploy_jobs import AFTER, BEFORE, job_id
 from consensus.state.handlers.deploy_locks import lock_conflict
 from consensus.state.handlers.quotas import quota_violation
 from consensus.state.handlers.scaling import as_scaled
-from consensus.state.handlers.services import has_same_secrets, pruned_by, quota_changes_of_deploy
+from consensus.state.handlers.services import has_same_secrets, is_up_to_date, pruned_by, quota_changes_of_deploy
 from consensus.state.own_secrets import is_own_name, own_names_in, own_secret_message, withheld
 from consensus.state.postgres_deploy_checks import deploy_conflict
 from consensus.state.records import RevisionRecord

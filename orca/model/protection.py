@@ -56,7 +56,7 @@ class GapKind(OpenEnum):
     """A replicated database of the project, or a service of another project that it needs, would not survive a loss."""
 
 
-_PREVENT_A_TAKEOVER: Final = frozenset({GapKind.STANDBY, GapKind.QUORUM, GapKind.PLACEMENT})
+_PREVENT_A_TAKEOVER: Final = frozenset({GapKind.STANDBY, GapKind.QUORUM, GapKind.PLACEMENT, GapKind.UPGRADE})
 _LABELS: Final = {ProtectionLevel.PROTECTED: "protected", ProtectionLevel.PARTIAL: "partly protected"}
 
 

@@ -23,10 +23,12 @@ import structlog
 import trio
 
 from consensus.driver import ReplicaDriver
+from consensus.founding import founding_write
 from consensus.replica import AppliedCommand, Replica
 from consensus.scheduler.observed_state import ObservedState
 from consensus.state.cluster import Outcome
 from consensus.state.commands import AdmitNode, EncryptedEntry, PutDataKey, PutSecrets
+from consensus.state.commands.base import SCHEMA
 from node.cluster.replication.raft_transport import RaftTransport
 from node.mesh.driver import Mesh, MeshAddress
 from node.mesh.length_prefixed_stream import FrameStream
@@ -104,6 +106,8 @@ class Member:
         credentials = Authority(folder.parent / AUTHORITY, CLUSTER).credentials(self.node)
         self._mesh = Mesh(self.node, rng, address_of=self._address_of, credentials=credentials)
         transport = RaftTransport(self._mesh, lambda peer, message: self.driver.receive(peer, message))
+        if not store.load().last_index:
+            store.write(founding_write(voters))
         replica = Replica(self.node, voters, store.load(), rng, RandomIds(), log_entries_kept=kept)
         self.driver = ReplicaDriver(
             replica,
@@ -167,7 +171,7 @@ class Member:
     async def _prepare(self) -> None:
         """Create a data key so that secrets can be stored."""
         now = self._clock.wall()
-        await self.driver.propose(AdmitNode(node=self.node, name=self.node, at_ms=now))
+        await self.driver.propose(AdmitNode(node=self.node, name=self.node, at_ms=now, schema=SCHEMA))
         key = PutDataKey(version=1, wrapped={self.node: bytes(32)}, request_id=self._fresh(), actor="bench", at_ms=now)
         outcome = await self.driver.propose(key)
         assert not outcome.error, outcome.message

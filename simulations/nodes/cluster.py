@@ -4,16 +4,17 @@ import base64
 from collections.abc import Callable, Iterable
 from typing import Any, Final
 
-from consensus.log_store_interface import HardState, LogWrite, Membership, Snapshot, SnapshotMeta
+from consensus.founding import founding_write
+from consensus.log_store_interface import LogWrite
 from consensus.scheduler.observed_state import ObservedState
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import Command
+from consensus.state.commands.base import SCHEMA
 from consensus.state.records import NodeRecord
-from consensus.state.snapshot import encode_snapshot
 from consensus.subgroup import target_size
 from gossip.machine import config_of
 from gossip.swim import ORCA
-from orca.model.ids import LogIndex, NodeId, StateRevision, Term
+from orca.model.ids import NodeId, StateRevision
 from orca.model.node import NodeFacts
 from orca.model.units import Bytes, MilliCpu, WallMs
 from simulations.checker_base import CheckerSet
@@ -72,7 +73,6 @@ class Cluster:
         *,
         host_type: type[Host] = Host,
         replica_type: type[ReplicaHost] = ReplicaHost,
-        schema: int = 1,
     ) -> None:
         self.world = world
         self.listeners = Listeners()
@@ -82,7 +82,7 @@ class Cluster:
         self.mesh = SimulatedMesh(world, self.network)
         self.hosts: dict[NodeId, Host] = {}
         names = [NodeId(f"n{number}") for number in range(1, count + 1)]
-        first = _first_write(names, schema)
+        first = _first_write(names)
         for name in names:
             member = self.group.add()
             assert member.node == name, "members are counted as nodes are"
@@ -149,12 +149,9 @@ def _facts(name: NodeId) -> NodeFacts:
     )
 
 
-def _first_write(names: list[NodeId], schema: int) -> LogWrite:
+def _first_write(names: list[NodeId]) -> LogWrite:
     """Build the initial contents of every disk: all nodes are admitted, and the first few are voters."""
-    state = ClusterState(revision=StateRevision(1), plan_revision=StateRevision(1), schema=schema)
+    state = ClusterState(revision=StateRevision(1), plan_revision=StateRevision(1), schema=SCHEMA)
     for name in names:
-        state.nodes[name] = NodeRecord(id=name, name=str(name), admitted_at_ms=WallMs(EPOCH_MS), schema=schema)
-    voters = tuple(sorted(names[: target_size(len(names))]))
-    meta = SnapshotMeta(last_index=LogIndex(1), last_term=Term(1), membership=Membership(voters=voters))
-    snapshot = Snapshot(meta=meta, payload=encode_snapshot(state))
-    return LogWrite(hard_state=HardState(term=Term(1)), snapshot=snapshot, commit_index=LogIndex(1))
+        state.nodes[name] = NodeRecord(id=name, name=str(name), admitted_at_ms=WallMs(EPOCH_MS), schema=SCHEMA)
+    return founding_write(names[: target_size(len(names))], state)

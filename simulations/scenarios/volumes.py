@@ -9,7 +9,6 @@ from typing import Final
 
 import msgspec
 
-from consensus.state.commands.base import SCHEMA
 from consensus.state.volume_groups import owners
 from orca.model.node import NodeAvailability
 from simulations.checker_base import CheckerSet
@@ -53,7 +52,7 @@ class Volumes(NodeScenario):
         self.ownership = VolumeOwnership()
         self.checker_set = CheckerSet(self.world, [ElectionSafety(), StateMachineSafety(), self.ownership])
         tuning = NodeTuning(log_entries_kept=int(self.faults["compaction"]) or 1000)
-        self.cluster = Cluster(self.world, nodes, self.checker_set, tuning, host_type=VolumeHost, schema=SCHEMA)
+        self.cluster = Cluster(self.world, nodes, self.checker_set, tuning, host_type=VolumeHost)
         connect(self.cluster, (self.ownership,))
         self.operator = VolumeOperator(self.world, self.cluster, self.faults, services)
         self.nemesis = VolumeNemesis(self.cluster, self.faults, lambda: self.ownership.state, self.ownership.destroyed)

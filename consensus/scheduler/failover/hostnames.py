@@ -11,7 +11,6 @@ from consensus.scheduler.context import SchedulingContext
 from consensus.scheduler.failover.volumes import FailoverProject
 from consensus.state.cluster import ServiceRecord
 from consensus.state.kept_hostnames import HOSTNAME_DIGITS, can_keep_hostname
-from consensus.state.schema_gates import SchemaGate
 from orca.model.ids import ServiceId
 
 
@@ -19,8 +18,6 @@ def new_hostnames(
     situation: SchedulingContext, project: FailoverProject
 ) -> Iterator[tuple[ServiceId, tuple[str, ...]]]:
     """Yield each service that has yet to record a hostname, with those of all its slots."""
-    if situation.state.schema < SchemaGate.KEPT_HOSTNAMES:
-        return
     for spec in filter(can_keep_hostname, project.users(project.wanted)):
         record = situation.state.services[spec.id]
         recorded = situation.state.data_settings_of(spec.id).hostnames

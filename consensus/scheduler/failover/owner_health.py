@@ -22,7 +22,6 @@ from consensus.scheduler.failover.volumes import FailoverProject
 from consensus.scheduler.placement.relocation_policy import RESTART_GRACE_MS
 from consensus.state.backup_queries import running_restore
 from consensus.state.failover_records import FailoverGroup, FailoverPhase
-from consensus.state.schema_gates import SchemaGate
 from consensus.state.volume_groups import allocations_using
 from orca.model.allocation import AllocationStatus, DesiredStatus
 from orca.model.core_api_view import RolloutState
@@ -87,7 +86,7 @@ class OwnerHealth:
     def could_move(self) -> bool:
         """Return whether a stall would move the project: a standby is ready, and two other nodes are healthy."""
         group = self._group
-        if self._situation.state.schema < SchemaGate.SICK_NODES or not can_fail_over(group, self._reports):
+        if not can_fail_over(group, self._reports):
             return False
         healthy = [node for node in self._situation.places.sites if node != group.owner and self._is_healthy(node)]
         return not group.is_on_trial and len(healthy) >= 2 and any(map(self._may_be_better_off, group.guarantors))

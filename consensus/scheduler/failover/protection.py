@@ -11,11 +11,11 @@ from consensus.scheduler.failover.service_gaps import service_gaps
 from consensus.scheduler.failover.stray_data_gaps import stray_data_gaps
 from consensus.scheduler.failover.volumes import FailoverProject
 from consensus.scheduler.placement.feasible import check_static_fit
+from consensus.state.commands.base import OLDEST_WORKING_SCHEMA
 from consensus.state.failover_records import FailoverGroup
 from consensus.state.host_ties import host_tie
 from consensus.state.replicated_data.lookup import group_of_service
 from consensus.state.schema import explain_lag
-from consensus.state.schema_gates import SchemaGate
 from consensus.state.volume_groups import is_inside
 from consensus.state.volume_queries import data_nodes
 from consensus.subgroup.voter_selection import target_size
@@ -38,11 +38,9 @@ def protection_of(
         gaps += _readiness_gaps(situation, state.failover[view.project])
         gaps += _architecture_gaps(situation, project, state.failover[view.project])
 
-    if state.schema < SchemaGate.HELD_OUTPUT:
-        problem = "nodes of an earlier release hold only the responses to POST, PUT, PATCH and DELETE"
-        gaps.append(
-            ProtectionGap(kind=GapKind.UPGRADE, problem=problem, fix=explain_lag(state, SchemaGate.HELD_OUTPUT))
-        )
+    if state.schema < OLDEST_WORKING_SCHEMA:
+        problem = "nothing takes over until the cluster's upgrade is finished"
+        gaps.append(ProtectionGap(kind=GapKind.UPGRADE, problem=problem, fix=explain_lag(state, OLDEST_WORKING_SCHEMA)))
     for spec in project.specs:
         gaps += service_gaps(spec)
     gaps += calls.of_project(project.specs)
@@ -71,7 +69,7 @@ def _quorum_gaps(situation: SchedulingContext) -> Iterator[ProtectionGap]:
     # Only the leader reports the voters. For a moment, so may the previous one.
     groups = [facts.voters for facts in alive.values() if facts.voters]
     if not groups:
-        # During an election, or under a leader of 0.4.0, assume the best voters that could be chosen.
+        # During an election, assume the best voters that could be chosen.
         members = [node for node, record in state.nodes.items() if record.role is NodeRole.MEMBER]
         eligible = [node for node in members if node not in alive or not alive[node].dial_problem]
         eligible.sort(key=lambda node: node not in alive or bool(alive[node].store_problem))

@@ -16,7 +16,7 @@ from orca.model.storage import local_volumes
 from orca.model.tested_apps import known_app
 
 TURN_ON: Final = "remove `failover: false` from the service"
-DEPLOY_AGAIN: Final = "deploy again once every node is upgraded"
+DEPLOY_AGAIN: Final = "deploy again"
 OPT_IN: Final = "remove it from `ingress.unheld_ports`, and do not set `ingress.hold` to false"
 _DELAYED_COMMIT: Final = re.compile(r"synchronous[_-]commit=off|innodb[_-]flush[_-]log[_-]at[_-]trx[_-]commit=0")
 
@@ -92,7 +92,7 @@ def _publishing_fix(spec: ServiceSpec, port: PortSpec) -> str:
         return ""
     if fix := relay_obstacle(spec, port):
         return fix
-    condition = "once every node is upgraded, runs as root and leaves the port free"
+    condition = "once every node runs as root and leaves the port free"
     if port.host_port is not None and loopback_hosts(spec, port.host_port):
         return f"{condition}, run `orca stop {display_name(spec.id)}` and deploy again"
     return f"deploy again {condition}"

@@ -12,15 +12,12 @@ import msgspec
 from consensus.scheduler.observed_state import ObservedState
 from consensus.scheduler.placement.feasible import Usage, free_gpus
 from consensus.scheduler.placement.node_snapshot import (
-    LEGACY_NODE_REPLICAS_MAX,
-    NODE_REPLICAS_MAX,
     NodeSnapshot,
     snapshot_node,
 )
 from consensus.scheduler.placement.service_groups import ServiceGroups
 from consensus.state.cluster import ClusterState
 from consensus.state.records import NodeRecord
-from consensus.state.schema_gates import SchemaGate
 from consensus.state.tracked_table import ChangeReader
 from orca.model.allocation import TERMINAL_PHASES
 from orca.model.ids import NodeId, ServiceId
@@ -84,10 +81,7 @@ class NodeTable:
 
     def _refresh_nodes(self, state: ClusterState, beliefs: ObservedState) -> None:
         nodes, records = beliefs.nodes, state.nodes
-        limit = NODE_REPLICAS_MAX if state.schema >= SchemaGate.MANY_STATUSES else LEGACY_NODE_REPLICAS_MAX
-        if self.sites and self.sites[0].replicas_max != limit:
-            self.sites = []
-        elif _is_same(self._facts, nodes.values()) and _is_same(self._records, records.values()):
+        if _is_same(self._facts, nodes.values()) and _is_same(self._records, records.values()):
             return
         self._facts, self._records = list(nodes.values()), list(records.values())
         known = {one.id: one for one in self.sites}
@@ -96,9 +90,7 @@ class NodeTable:
             before, facts, record = known.get(node), nodes[node], records.get(node)
             self._machines[node] = facts.architecture
             is_same = before is not None and before.facts is facts and before.record is record
-            sites.append(
-                before if is_same and before is not None else snapshot_node(facts, record, self._machines, limit)
-            )
+            sites.append(before if is_same and before is not None else snapshot_node(facts, record, self._machines))
         self.sites = sites
         self.by_id = {one.id: one for one in sites}
         self.is_draining = any(one.is_draining for one in sites)

@@ -27,7 +27,6 @@ from consensus.scheduler.placement.service_groups import Group
 from consensus.scheduler.placement.volumes import volume_bounds
 from consensus.state.cluster import ClusterState
 from consensus.state.host_ties import has_explicit_placement, home_of, host_tie
-from consensus.state.schema_gates import SchemaGate
 from orca.model.allocation import Allocation
 from orca.model.ids import NodeId
 from orca.model.spec import ServiceSpec
@@ -84,7 +83,7 @@ class Colocation:
     @cached_property
     def _is_upgrading(self) -> bool:
         releases = {(one.schema, one.release) for one in self._state.nodes.values()}
-        return self._state.schema < SchemaGate.HOST_HOMES or len(releases) > 1
+        return len(releases) > 1
 
     def return_target(self, spec: ServiceSpec, one: Allocation) -> NodeId | None:
         """Return the node to which a running replica should move now, to be at home or with its group."""

@@ -126,7 +126,7 @@ def check_current_usage(spec: ServiceSpec, site: NodeSnapshot, usage: Usage) -> 
         _check_free_capacity(spec, site.facts, usage)
         or _check_ports(spec, usage)
         or _check_affinity(spec, usage)
-        or _check_replica_count(site, usage)
+        or _check_replica_count(usage)
     )
 
 
@@ -262,11 +262,10 @@ def _check_free_capacity(spec: ServiceSpec, node: NodeFacts, usage: Usage) -> In
     return None
 
 
-def _check_replica_count(site: NodeSnapshot, usage: Usage) -> Infeasibility | None:
-    if usage.replicas < site.replicas_max:
+def _check_replica_count(usage: Usage) -> Infeasibility | None:
+    if usage.replicas < NODE_REPLICAS_MAX:
         return None
-    remedy = "add a node" if site.replicas_max == NODE_REPLICAS_MAX else "upgrade every node, or add one"
-    return Infeasibility(f"has reached the limit of {site.replicas_max} replicas on a node ({remedy})")
+    return Infeasibility(f"has reached the limit of {NODE_REPLICAS_MAX} replicas on a node (add a node)")
 
 
 def _check_ports(spec: ServiceSpec, usage: Usage) -> Infeasibility | None:

@@ -11,8 +11,6 @@ from orca.model.node import WITNESS_REFUSAL, NodeAvailability, NodeFacts
 
 NODE_REPLICAS_MAX: Final = 2500
 """2,000 replicas, and room to update them. Gossip must carry the status of each, and of those that have ended."""
-LEGACY_NODE_REPLICAS_MAX: Final = 400
-"""The same while a node of release 0.4.0 may be listening."""
 
 
 class NodeSnapshot(msgspec.Struct, frozen=True, kw_only=True):
@@ -25,7 +23,6 @@ class NodeSnapshot(msgspec.Struct, frozen=True, kw_only=True):
     record: NodeRecord | None
     labels: dict[str, str]
     machines: Mapping[NodeId, str] = {}
-    replicas_max: int = NODE_REPLICAS_MAX
 
     @property
     def id(self) -> NodeId:
@@ -59,15 +56,12 @@ class NodeSnapshot(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def snapshot_node(
-    facts: NodeFacts,
-    record: NodeRecord | None,
-    machines: Mapping[NodeId, str] | None = None,
-    replicas_max: int = NODE_REPLICAS_MAX,
+    facts: NodeFacts, record: NodeRecord | None, machines: Mapping[NodeId, str] | None = None
 ) -> NodeSnapshot:
     """Combine a node's `facts` with its cluster `record`."""
     set_here = {} if record is None else record.labels
     labels = {**facts.labels, **set_here} if set_here else facts.labels
-    return NodeSnapshot(facts=facts, record=record, labels=labels, machines=machines or {}, replicas_max=replicas_max)
+    return NodeSnapshot(facts=facts, record=record, labels=labels, machines=machines or {})
 
 
 def snapshot_nodes(nodes: Mapping[NodeId, NodeFacts], records: Mapping[NodeId, NodeRecord]) -> list[NodeSnapshot]:

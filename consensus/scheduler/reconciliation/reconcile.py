@@ -28,7 +28,6 @@ from consensus.scheduler.serving_revision import expected_slots, serving_revisio
 from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.records import RevisionRecord
 from consensus.state.replicated_data.lookup import GroupRecord
-from consensus.state.schema_gates import SchemaGate
 from orca.model.allocation import Allocation, AllocationStatus, Phase
 from orca.model.core_api_view import RolloutState
 from orca.model.ids import AllocationId, NodeId, ServiceId
@@ -161,7 +160,7 @@ def _reconcile_staged(
         beside += useful[:stays]
         room = record.replicas - len(stage.staying) - len(beside)
         missing = tuple(slot for slot in missing if all(one.slot != slot for one in beside))
-        if written_volumes(stage.base.spec) and situation.state.schema >= SchemaGate.INTACT_BASE:
+        if written_volumes(stage.base.spec):
             placed, is_whole = situation.allocations[record.id], record.rollout.is_base_intact
             expected = expected_slots(record, stage.base, placed, is_whole=False)
             missing = tuple(slot for slot in missing if is_whole or slot in expected)

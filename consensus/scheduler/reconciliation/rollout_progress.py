@@ -14,7 +14,6 @@ from consensus.scheduler.reconciliation.staged_rollout import describe, desired_
 from consensus.state.cluster import ServiceRecord
 from consensus.state.commands import RolloutUpdate
 from consensus.state.handlers.deploy_jobs import BEFORE, is_job_awaited, job_id
-from consensus.state.schema_gates import SchemaGate
 from consensus.state.update_queries import is_timed_by_update
 from orca.model.allocation import AllocationStatus, DesiredStatus, Health, Phase
 from orca.model.core_api_view import RolloutState
@@ -80,9 +79,7 @@ def _evaluate_blocked(
         return _update(record, RolloutState.FAILED, 0, rollout.deadline_at_ms, message), None
     if deploy.before is None or rollout.waits_for != job_id(record.spec, BEFORE):
         return None, None
-    if record.is_stopped and deploy.auto_rollback and situation.state.schema < SchemaGate.STOPPED_BASE:
-        return None, None  # the rollback would start it again
-    if situation.state.schema >= SchemaGate.FUTURE_TIMES and is_in_future(rollout.started_at_ms, situation.now_ms):
+    if is_in_future(rollout.started_at_ms, situation.now_ms):
         return _update(record, RolloutState.PROGRESSING, 0, rollout.deadline_at_ms, ""), None  # dates its start again
     at_ms = WallMs(rollout.started_at_ms + round(deploy.before_timeout_s * 1000))
     if situation.now_ms < at_ms:

@@ -9,7 +9,6 @@ from collections.abc import Sequence
 from consensus.scheduler.context import SchedulingContext
 from consensus.scheduler.reconciliation.update_order import is_interchangeable
 from consensus.state.records import ServiceRecord
-from consensus.state.schema_gates import SchemaGate
 from orca.model.allocation import Allocation, DesiredStatus
 from orca.model.core_api_view import RolloutState
 from orca.model.spec import RuntimeKind
@@ -19,7 +18,7 @@ def slots_to_announce(situation: SchedulingContext, record: ServiceRecord, place
     """Return the slots that follow the replicas just `placed` and are not announced yet."""
     spec, rollout = record.spec, record.rollout
     is_rolling = rollout.state is RolloutState.PROGRESSING and not (rollout.is_paused or record.is_staged)
-    if situation.state.schema < SchemaGate.UPCOMING_REPLICAS or not is_rolling or record.base is None:
+    if not is_rolling or record.base is None:
         return []
     if spec.runtime is not RuntimeKind.DOCKER or not is_interchangeable(spec):
         return []

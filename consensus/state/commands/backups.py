@@ -1,6 +1,6 @@
 """Commands that schedule, claim and record automatic backups."""
 
-from typing import ClassVar, TypeAlias
+from typing import TypeAlias
 
 from consensus.state.commands.base import Change, SystemCommand
 from consensus.state.repository_records import RepositorySettings, RepositoryStatus, RestoreProgress
@@ -39,16 +39,12 @@ class SettleBackup(SystemCommand, frozen=True, kw_only=True, tag="settle_backup"
 class SetBackupRepository(Change, frozen=True, kw_only=True, tag="set_backup_repository"):
     """Use the repository that `runner` has opened, or none."""
 
-    since: ClassVar[int] = 3
-
     runner: NodeId
     settings: RepositorySettings | None = None
 
 
 class _RunnerCommand(SystemCommand, frozen=True, kw_only=True):
     """Applies only to the repository that was set at `since_ms`."""
-
-    since: ClassVar[int] = 3
 
     runner: NodeId
     since_ms: WallMs

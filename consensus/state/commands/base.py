@@ -9,22 +9,26 @@ from orca.model.units import WallMs
 
 SCHEMA: Final = 7
 """The latest schema that this release supports; see `consensus.state.schema`."""
+OLDEST_WORKING_SCHEMA: Final = 7
+"""The schema of the oldest release that this one runs beside. A state below it is only read and upgraded."""
+FIRST_SCHEMA: Final = 1
+"""The `since` of the commands that finish an upgrade from any schema: those that register or remove a node."""
 
 
 class CommandStruct(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True):
     """A command. The proposer fills in every field.
 
-    `since` is the schema that introduced the command, and `fields_since` maps later fields to theirs. Fields at their
-    default are omitted, so an older release can read a command that uses nothing new. Otherwise it sees an unknown
-    field and stops.
+    `since` is the oldest schema in which it may be proposed, and `fields_since` maps later fields to theirs. Fields at
+    their default are omitted, so an older release can read a command that uses nothing new. Otherwise it sees an
+    unknown field and stops.
     """
 
-    since: ClassVar[int] = 1
+    since: ClassVar[int] = OLDEST_WORKING_SCHEMA
     fields_since: ClassVar[dict[str, int]] = {}
 
     at_ms: WallMs
     doubted_ms: int = 0
-    """How much of `at_ms` is a recent jump ahead of the proposer's clock. `Replica.propose` sets it, since schema 6."""
+    """How much of `at_ms` is a recent jump ahead of the proposer's clock. `Replica.propose` sets it."""
 
     @property
     def earliest_ms(self) -> WallMs:

@@ -1,10 +1,10 @@
 """Commands that affect the whole cluster."""
 
-from typing import TypeAlias
+from typing import ClassVar, TypeAlias
 
 from msgspec import UNSET, UnsetType
 
-from consensus.state.commands.base import Change
+from consensus.state.commands.base import FIRST_SCHEMA, Change
 from orca.model.rebalance_view import Rebalancing
 
 
@@ -22,11 +22,15 @@ class ChangeSettings(Change, frozen=True, kw_only=True, tag="change_settings"):
 class RaiseSchema(Change, frozen=True, kw_only=True, tag="raise_schema"):
     """Allow commands of schema `to`, which every node now supports."""
 
+    since: ClassVar[int] = FIRST_SCHEMA
+
     to: int
 
 
 class BeginEpoch(Change, frozen=True, kw_only=True, tag="begin_epoch"):
     """Record a forced new quorum. All later fencing tokens exceed those of earlier epochs."""
+
+    since: ClassVar[int] = FIRST_SCHEMA
 
     epoch: int
 

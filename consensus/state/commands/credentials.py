@@ -1,6 +1,6 @@
 """Commands for tokens, CAs, encrypted secrets and webhooks. None of them carries a plaintext secret."""
 
-from typing import ClassVar, TypeAlias
+from typing import TypeAlias
 
 import msgspec
 
@@ -148,15 +148,11 @@ class MoveSecret(Change, frozen=True, kw_only=True, tag="move_secret"):
     `entry` names the secret and its present version, and has the value encrypted for the new ID.
     """
 
-    since: ClassVar[int] = 3
-
     entry: EncryptedEntry
 
 
 class CreateWebhook(Change, frozen=True, kw_only=True, tag="create_webhook"):
     """Deploy a branch when its Git host sends a webhook; see `WebhookRecord` for the fields."""
-
-    fields_since: ClassVar[dict[str, int]] = {"rehearse": 6, "directory": 7, "poll_s": 7}
 
     webhook: WebhookId
     project: ProjectName
@@ -175,8 +171,6 @@ class CreateWebhook(Change, frozen=True, kw_only=True, tag="create_webhook"):
 class SettleWebhook(Change, frozen=True, kw_only=True, tag="settle_webhook"):
     """Record the outcome of a deploy of `commit`. With an empty one, `error` says why the branch cannot be read."""
 
-    fields_since: ClassVar[dict[str, int]] = {"error": 7, "warnings": 7, "fingerprint": 7}
-
     webhook: WebhookId
     commit: str
     error: str = ""
@@ -186,8 +180,6 @@ class SettleWebhook(Change, frozen=True, kw_only=True, tag="settle_webhook"):
 
 class EnableWebhook(Change, frozen=True, kw_only=True, tag="enable_webhook"):
     """Enable a disabled webhook, limited to `projects`. The actor takes the place of its creator."""
-
-    since: ClassVar[int] = 6
 
     webhook: WebhookId
     projects: tuple[ProjectName, ...] = ()

@@ -1,6 +1,6 @@
 """Commands about projects whose volumes fail over. The scheduler changes their groups in its plans."""
 
-from typing import ClassVar, TypeAlias
+from typing import TypeAlias
 
 from consensus.state.commands.base import Change, SystemCommand
 from consensus.state.transfer_records import VolumeRef
@@ -14,8 +14,6 @@ LostSpan: TypeAlias = tuple[WallMs, WallMs]
 class SwitchProject(Change, frozen=True, kw_only=True, tag="switch_project"):
     """Ask for a switchover to the standby on `node`. With `accepts_loss`, it replaces an owner that has failed."""
 
-    since: ClassVar[int] = 4
-
     project: ProjectName
     node: NodeId
     accepts_loss: bool = False
@@ -23,8 +21,6 @@ class SwitchProject(Change, frozen=True, kw_only=True, tag="switch_project"):
 
 class RecordSetAside(SystemCommand, frozen=True, kw_only=True, tag="record_set_aside"):
     """`node` has set data of `volume` aside in `place`, under the name `transfer`."""
-
-    since: ClassVar[int] = 4
 
     node: NodeId
     transfer: str

@@ -1,17 +1,14 @@
 """Commands about the tags that a project follows."""
 
-from typing import ClassVar, TypeAlias
+from typing import TypeAlias
 
 from consensus.state.commands.base import Change, SystemCommand
 from consensus.state.following_records import TagRecord
-from consensus.state.schema_gates import SchemaGate
 from orca.model.ids import ProjectName, ServiceId
 
 
 class RecordTags(SystemCommand, frozen=True, kw_only=True, tag="record_tags"):
     """Store the results of a check. One that `is_requested` by a user also ends the pause after a setback."""
-
-    since: ClassVar[int] = SchemaGate.UPDATES
 
     project: ProjectName
     tags: dict[ServiceId, TagRecord]
@@ -22,8 +19,6 @@ class RecordTags(SystemCommand, frozen=True, kw_only=True, tag="record_tags"):
 
 class SkipImages(Change, frozen=True, kw_only=True, tag="skip_images"):
     """Refuse the pending images of a project."""
-
-    since: ClassVar[int] = SchemaGate.UPDATES
 
     project: ProjectName
 

@@ -4,7 +4,7 @@ from typing import ClassVar, TypeAlias
 
 import msgspec
 
-from consensus.state.commands.base import Change, CommandStruct
+from consensus.state.commands.base import FIRST_SCHEMA, Change, CommandStruct
 from consensus.state.records import CertificateRecord
 from orca.model.ids import NodeId, RequestId, TokenId
 from orca.model.node import NodeAddresses
@@ -19,7 +19,7 @@ class AdmitNode(CommandStruct, frozen=True, kw_only=True, tag="admit_node"):
     key; each can be set once. `schema` is the latest that its `release` supports.
     """
 
-    fields_since: ClassVar[dict[str, int]] = {"is_witness": 6}
+    since: ClassVar[int] = FIRST_SCHEMA
 
     node: NodeId
     name: str
@@ -57,6 +57,8 @@ class RedeemJoinToken(Change, frozen=True, kw_only=True, tag="redeem_join_token"
 class RecordCertificate(Change, frozen=True, kw_only=True, tag="record_certificate"):
     """Record a node's new certificate. `retires_others` invalidates its other certificates."""
 
+    since: ClassVar[int] = FIRST_SCHEMA
+
     node: NodeId
     certificate: CertificateRecord
     retires_others: bool = False
@@ -79,8 +81,6 @@ class CordonNode(Change, frozen=True, kw_only=True, tag="cordon_node"):
 
 class DrainNode(Change, frozen=True, kw_only=True, tag="drain_node"):
     """Stop placing new work on the node and move its allocations away, by `deadline_at_ms` if set."""
-
-    fields_since: ClassVar[dict[str, int]] = {"with_volumes": 2}
 
     node: NodeId
     reason: str = ""
@@ -109,6 +109,8 @@ class RemoveNode(Change, frozen=True, kw_only=True, tag="remove_node"):
 
     Rejected while it has running allocations, unless `is_forced`.
     """
+
+    since: ClassVar[int] = FIRST_SCHEMA
 
     node: NodeId
     reason: str = ""

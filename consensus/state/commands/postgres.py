@@ -1,6 +1,6 @@
 """Commands by which users change the primary of a replicated database. The scheduler does so in its plans."""
 
-from typing import ClassVar, TypeAlias
+from typing import TypeAlias
 
 from consensus.state.commands.base import Change
 from orca.model.ids import NodeId, ServiceId
@@ -9,16 +9,12 @@ from orca.model.ids import NodeId, ServiceId
 class SwitchPrimary(Change, frozen=True, kw_only=True, tag="switch_primary"):
     """Ask for a switchover to the synchronous standby on `node`."""
 
-    since: ClassVar[int] = 3
-
     service: ServiceId
     node: NodeId
 
 
 class ResetReplication(Change, frozen=True, kw_only=True, tag="reset_replication"):
     """Make the copy on `node` the database, whatever it lacks, and set the others aside."""
-
-    since: ClassVar[int] = 3
 
     service: ServiceId
     node: NodeId

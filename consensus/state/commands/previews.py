@@ -1,7 +1,5 @@
 """Commands about previews."""
 
-from typing import ClassVar
-
 from consensus.state.commands.base import CommandPart, SystemCommand
 from orca.model.ids import NodeId, ProjectName
 from orca.model.preview import Allowance
@@ -28,8 +26,6 @@ class PreviewEntry(CommandPart, frozen=True, kw_only=True):
 
 class ExpirePreview(SystemCommand, frozen=True, kw_only=True, tag="expire_copy"):
     """Delete as much of an expired preview as nothing uses. `removal` names the cleanup of its volumes."""
-
-    since: ClassVar[int] = 4
 
     project: ProjectName
     removal: str

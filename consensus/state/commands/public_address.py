@@ -1,6 +1,6 @@
 """Commands for managed DNS zones and floating IPs."""
 
-from typing import ClassVar, TypeAlias
+from typing import TypeAlias
 
 import msgspec
 
@@ -13,8 +13,6 @@ from orca.model.public_address import DnsProvider
 class PutZone(Change, frozen=True, kw_only=True, tag="put_zone"):
     """Manage a zone or change its settings. `ciphertext` is its encrypted account."""
 
-    since: ClassVar[int] = 3
-
     zone: str
     provider: DnsProvider
     ttl_s: int
@@ -26,23 +24,17 @@ class PutZone(Change, frozen=True, kw_only=True, tag="put_zone"):
 class RemoveZone(Change, frozen=True, kw_only=True, tag="remove_zone"):
     """Forget a zone and its account. Its records stay."""
 
-    since: ClassVar[int] = 3
-
     zone: str
 
 
 class AdoptDomain(Change, frozen=True, kw_only=True, tag="adopt_domain"):
     """Take over the A and AAAA records of a routed domain."""
 
-    since: ClassVar[int] = 3
-
     pattern: str
 
 
 class ReportZone(SystemCommand, frozen=True, kw_only=True, tag="report_zone"):
     """Record the result of an update that began at the zone's `version`."""
-
-    since: ClassVar[int] = 3
 
     zone: str
     version: StateRevision
@@ -54,16 +46,12 @@ class ReportZone(SystemCommand, frozen=True, kw_only=True, tag="report_zone"):
 class PutFloatingIp(Change, frozen=True, kw_only=True, tag="put_floating_ip"):
     """Add a floating IP or change its interface."""
 
-    since: ClassVar[int] = 3
-
     floating_ip: str
     interface: str = ""
 
 
 class RemoveFloatingIp(Change, frozen=True, kw_only=True, tag="remove_floating_ip"):
     """Remove a floating IP."""
-
-    since: ClassVar[int] = 3
 
     floating_ip: str
 

@@ -1,6 +1,6 @@
 """Commands about the restore of a whole project."""
 
-from typing import ClassVar, TypeAlias
+from typing import TypeAlias
 
 import msgspec
 
@@ -17,9 +17,6 @@ class RestoreProject(Change, frozen=True, kw_only=True, tag="restore_project"):
     `is_undo` is only for the audit log.
     """
 
-    since: ClassVar[int] = 4
-    fields_since: ClassVar[dict[str, int]] = {"only_volume": 5, "is_undo": 6}
-
     project: ProjectName
     sources: tuple[VolumeSource, ...]
     goals: dict[ServiceId, ServiceGoal] = msgspec.field(default_factory=dict)
@@ -31,17 +28,12 @@ class RestoreProject(Change, frozen=True, kw_only=True, tag="restore_project"):
 class CancelRestore(Change, frozen=True, kw_only=True, tag="cancel_restore"):
     """End a restore with the data from before it. If it `gives_up` putting that back, the services stay stopped."""
 
-    since: ClassVar[int] = 4
-
     project: ProjectName
     gives_up: bool = False
 
 
 class ForgetReplacedData(Change, frozen=True, kw_only=True, tag="forget_replaced_data"):
     """Give up the data that the project's restores have replaced, and `with_history` all else of a removed project."""
-
-    since: ClassVar[int] = 4
-    fields_since: ClassVar[dict[str, int]] = {"with_history": 5}
 
     project: ProjectName
     with_history: bool = False
@@ -53,8 +45,6 @@ class ReportRestore(SystemCommand, frozen=True, kw_only=True, tag="report_restor
     If it concerns data in a pool, `epoch` is the ownership under which the work was done and confirmed.
     Before a failed update is undone, a report with `kept` names what that update has left, and finishes nothing.
     """
-
-    since: ClassVar[int] = 4
 
     project: ProjectName
     restore: str

@@ -5,7 +5,7 @@ from typing import ClassVar, TypeAlias
 import msgspec
 
 from consensus.postgres.group import PostgresGroup
-from consensus.state.commands.base import Change, CommandPart, SystemCommand
+from consensus.state.commands.base import FIRST_SCHEMA, Change, CommandPart, SystemCommand
 from consensus.state.commands.credentials import EncryptedEntry
 from consensus.state.commands.previews import PreviewEntry
 from consensus.state.failover_records import FailoverGroup
@@ -40,17 +40,6 @@ class PutServices(Change, frozen=True, kw_only=True, tag="put_services"):
     `copy` creates or changes a preview.
     """
 
-    fields_since: ClassVar[dict[str, int]] = {
-        "secrets": 3,
-        "secret_versions": 3,
-        "is_edit": 3,
-        "node": 3,
-        "ticket": 3,
-        "keep": 3,
-        "build_contexts": 4,
-        "copy": 4,
-    }
-
     entries: tuple[SpecEntry, ...]
     prune_projects: tuple[ProjectName, ...] = ()
     note: str = ""
@@ -74,6 +63,8 @@ class ScaleService(Change, frozen=True, kw_only=True, tag="scale_service"):
 
 class StopService(Change, frozen=True, kw_only=True, tag="stop_service"):
     """Stop all replicas, but keep the service."""
+
+    since: ClassVar[int] = FIRST_SCHEMA
 
     service: ServiceId
 
@@ -100,8 +91,6 @@ class RollbackService(Change, frozen=True, kw_only=True, tag="rollback_service")
 
 class RollbackProject(Change, frozen=True, kw_only=True, tag="rollback_project"):
     """Undo the last release of `project`, which must still have the number `release`."""
-
-    since: ClassVar[int] = 4
 
     project: ProjectName
     release: int
@@ -154,9 +143,6 @@ class RemoveServices(Change, frozen=True, kw_only=True, tag="remove_services"):
     volumes then leave the pool, and its replicated databases keep only their primaries' data.
     """
 
-    since: ClassVar[int] = 3
-    fields_since: ClassVar[dict[str, int]] = {"plain_volumes": 7}
-
     services: tuple[ServiceId, ...] = ()
     project: ProjectName | None = None
     lock: str = ""
@@ -196,8 +182,6 @@ class CommitPlan(SystemCommand, frozen=True, kw_only=True, tag="commit_plan"):
     `results` and `hostnames` replace those of their service. `upcoming` replicas are announced, but not placed yet.
     `postgres` has the changed groups of replicated databases, and `failover` those of projects; None ends one.
     """
-
-    fields_since: ClassVar[dict[str, int]] = {"results": 3, "upcoming": 3, "postgres": 3, "failover": 4, "hostnames": 5}
 
     base: StateRevision
     placements: tuple[Allocation, ...] = ()

@@ -1,6 +1,6 @@
 """Commands that share a domain between projects, or reserve one for the dashboard."""
 
-from typing import ClassVar, TypeAlias
+from typing import TypeAlias
 
 from consensus.state.commands.base import Change
 from orca.model.ids import ProjectName
@@ -9,8 +9,6 @@ from orca.model.ids import ProjectName
 class ShareDomain(Change, frozen=True, kw_only=True, tag="share_domain"):
     """Let the limited tokens of `projects` route `pattern` although another project serves it."""
 
-    since: ClassVar[int] = 3
-
     pattern: str
     projects: tuple[ProjectName, ...]
 
@@ -18,16 +16,12 @@ class ShareDomain(Change, frozen=True, kw_only=True, tag="share_domain"):
 class UnshareDomain(Change, frozen=True, kw_only=True, tag="unshare_domain"):
     """Undo `ShareDomain` for `projects`, or for all if it is empty. Existing routes stay."""
 
-    since: ClassVar[int] = 3
-
     pattern: str
     projects: tuple[ProjectName, ...] = ()
 
 
 class SetDashboardDomain(Change, frozen=True, kw_only=True, tag="set_dashboard_domain"):
     """Serve the dashboard and the API at `dashboard_domain`, or at no domain if it is empty."""
-
-    since: ClassVar[int] = 6
 
     dashboard_domain: str
 

@@ -1,9 +1,8 @@
 """Commands that encrypt the credentials within specs."""
 
-from typing import ClassVar, Final
+from typing import Final
 
 from consensus.state.commands.base import CommandPart, SystemCommand
-from consensus.state.schema_gates import SchemaGate
 from orca.model.ids import SecretId, ServiceId, SpecRevision
 from orca.model.spec import ServiceSpec
 from orca.model.units import WallMs
@@ -18,8 +17,6 @@ def key_secret(version: int) -> SecretId:
 
 class AddCredentialKey(SystemCommand, frozen=True, kw_only=True, tag="add_credential_key"):
     """Store credential key `version`, encrypted with the data key of the same version. The first one wins."""
-
-    since: ClassVar[int] = SchemaGate.SPEC_CREDENTIALS
 
     version: int
     ciphertext: bytes
@@ -36,8 +33,6 @@ class EncryptedRevision(CommandPart, frozen=True, kw_only=True):
 
 class EncryptRevisions(SystemCommand, frozen=True, kw_only=True, tag="encrypt_revisions"):
     """Replace the specs of revisions in place. They keep their templates, and so their replicas."""
-
-    since: ClassVar[int] = SchemaGate.SPEC_CREDENTIALS
 
     service: ServiceId
     revisions: tuple[EncryptedRevision, ...]

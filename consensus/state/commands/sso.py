@@ -1,6 +1,6 @@
 """Commands for single sign-on. None of them carries a plaintext secret."""
 
-from typing import ClassVar, TypeAlias
+from typing import TypeAlias
 
 from consensus.state.commands.base import Change
 from orca.model.ids import TokenId
@@ -10,8 +10,6 @@ from orca.model.sso import SsoRule, SsoSettings
 class PutSso(Change, frozen=True, kw_only=True, tag="put_sso"):
     """Turn single sign-on on, or replace its settings. `ciphertext` is the encrypted client secret."""
 
-    since: ClassVar[int] = 5
-
     settings: SsoSettings
     key_version: int
     ciphertext: bytes
@@ -20,21 +18,15 @@ class PutSso(Change, frozen=True, kw_only=True, tag="put_sso"):
 class RemoveSso(Change, frozen=True, kw_only=True, tag="remove_sso"):
     """Turn single sign-on off, and revoke all of its users. The rules stay."""
 
-    since: ClassVar[int] = 5
-
 
 class PutSsoRule(Change, frozen=True, kw_only=True, tag="put_sso_rule"):
     """Add a rule, or replace the one for the same principal."""
-
-    since: ClassVar[int] = 5
 
     rule: SsoRule
 
 
 class RemoveSsoRule(Change, frozen=True, kw_only=True, tag="remove_sso_rule"):
     """Remove the rule for `principal`."""
-
-    since: ClassVar[int] = 5
 
     principal: str
 
@@ -44,9 +36,6 @@ class SignIn(Change, frozen=True, kw_only=True, tag="sign_in"):
 
     `user` is their label, from which `consensus.state.sso_users` derives their name.
     """
-
-    since: ClassVar[int] = 5
-    fields_since: ClassVar[dict[str, int]] = {"subject": 6}
 
     issuer: str
     user: str
@@ -58,9 +47,6 @@ class SignIn(Change, frozen=True, kw_only=True, tag="sign_in"):
 
 class RevokeSsoUser(Change, frozen=True, kw_only=True, tag="revoke_sso_user"):
     """End a user's sessions and disable their webhooks. With `ends_all`, also end everything else that they own."""
-
-    since: ClassVar[int] = 5
-    fields_since: ClassVar[dict[str, int]] = {"ends_all": 6}
 
     user: str
     ends_all: bool = False

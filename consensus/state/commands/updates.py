@@ -24,7 +24,6 @@ class ControlStage(enum.Enum):
 class BeginUpdate(Change, frozen=True, kw_only=True, tag="begin_update"):
     """Begin the update that its request ID names. The fields are those of `UpdateRecord`."""
 
-    since: ClassVar[int] = 6
     fields_since: ClassVar[dict[str, int]] = dict.fromkeys(
         ("exempt", "budget_bytes", "allows_outgoing", "unchanged", "control"), 7
     )
@@ -49,9 +48,6 @@ class ReportUpdate(SystemCommand, frozen=True, kw_only=True, tag="report_update"
 
     The phase goes on if the report only `stops` or `resumes` services, or takes the `control` to its next stage.
     """
-
-    since: ClassVar[int] = 6
-    fields_since: ClassVar[dict[str, int]] = {"resumes": 7, "control": 7, "excuse": 7}
 
     project: ProjectName
     update: str

@@ -1,6 +1,6 @@
 """Commands that move volumes, keep and promote standbys, and remove volumes."""
 
-from typing import ClassVar, TypeAlias
+from typing import TypeAlias
 
 import msgspec
 
@@ -10,13 +10,7 @@ from orca.model.units import WallMs
 
 
 class _VolumeChange(Change, frozen=True, kw_only=True):
-    since: ClassVar[int] = 2
-
     volume: str
-
-
-class _Report(SystemCommand, frozen=True, kw_only=True):
-    since: ClassVar[int] = 2
 
 
 class MoveVolume(_VolumeChange, frozen=True, kw_only=True, tag="move_volume"):
@@ -63,8 +57,6 @@ class RemoveVolume(_VolumeChange, frozen=True, kw_only=True, tag="remove_volume"
     time, on its owner's clock, of the snapshot that was taken for the removal of a pooled volume.
     """
 
-    fields_since: ClassVar[dict[str, int]] = {"copy_on": 4, "snapshot_at_ms": 5}
-
     removal: str
     nodes: tuple[NodeId, ...] = ()
     is_set_aside: bool = False
@@ -72,7 +64,7 @@ class RemoveVolume(_VolumeChange, frozen=True, kw_only=True, tag="remove_volume"
     snapshot_at_ms: WallMs | None = None
 
 
-class ReportMoveProgress(_Report, frozen=True, kw_only=True, tag="report_move_progress"):
+class ReportMoveProgress(SystemCommand, frozen=True, kw_only=True, tag="report_move_progress"):
     """The target has received `copied_bytes`."""
 
     move: str
@@ -80,13 +72,13 @@ class ReportMoveProgress(_Report, frozen=True, kw_only=True, tag="report_move_pr
     total_bytes: int
 
 
-class BeginSwitch(_Report, frozen=True, kw_only=True, tag="begin_volume_switch"):
+class BeginSwitch(SystemCommand, frozen=True, kw_only=True, tag="begin_volume_switch"):
     """The pre-copy is complete: stop the replicas."""
 
     move: str
 
 
-class SwitchOwner(_Report, frozen=True, kw_only=True, tag="switch_volume_owner"):
+class SwitchOwner(SystemCommand, frozen=True, kw_only=True, tag="switch_volume_owner"):
     """The target has the data on disk, with these fingerprints by volume, and owns it from now on.
 
     A promotion forgets the source's allocations, except for the `finished` ones, which must not run again.
@@ -98,30 +90,28 @@ class SwitchOwner(_Report, frozen=True, kw_only=True, tag="switch_volume_owner")
     finished: tuple[AllocationId, ...] = ()
 
 
-class FinishMove(_Report, frozen=True, kw_only=True, tag="finish_volume_move"):
+class FinishMove(SystemCommand, frozen=True, kw_only=True, tag="finish_volume_move"):
     """The move is complete. `is_proven`: a replica is healthy on the moved data, so the source can delete its own."""
 
     move: str
     is_proven: bool
 
 
-class FailMove(_Report, frozen=True, kw_only=True, tag="fail_volume_move"):
+class FailMove(SystemCommand, frozen=True, kw_only=True, tag="fail_volume_move"):
     """The move cannot complete. Ignored once the target owns the data."""
 
     move: str
     failure: str
 
 
-class ExtendStandby(_Report, frozen=True, kw_only=True, tag="extend_standby"):
+class ExtendStandby(SystemCommand, frozen=True, kw_only=True, tag="extend_standby"):
     """Add the volumes that the standby's services have mounted since it was set up."""
 
     standby: str
 
 
-class ReportRefresh(_Report, frozen=True, kw_only=True, tag="report_standby_refresh"):
+class ReportRefresh(SystemCommand, frozen=True, kw_only=True, tag="report_standby_refresh"):
     """A refresh that began after `request` has ended, and the copy now has the data as of `data_at_ms`."""
-
-    fields_since: ClassVar[dict[str, int]] = {"main_volume": 3}
 
     standby: str
     request: int
@@ -131,13 +121,11 @@ class ReportRefresh(_Report, frozen=True, kw_only=True, tag="report_standby_refr
     main_volume: str = ""
 
 
-class ReportCleanup(_Report, frozen=True, kw_only=True, tag="report_volume_cleanup"):
+class ReportCleanup(SystemCommand, frozen=True, kw_only=True, tag="report_volume_cleanup"):
     """A node has handled a leftover, or failed to. `place` is where it set data aside.
 
     `last_write_at_ms` is when a file of that data last changed.
     """
-
-    fields_since: ClassVar[dict[str, int]] = {"last_write_at_ms": 3}
 
     leftover: str
     place: str = ""

@@ -1,6 +1,6 @@
 """Commands that record where volumes are and resolve their loss."""
 
-from typing import ClassVar, TypeAlias
+from typing import TypeAlias
 
 import msgspec
 
@@ -27,17 +27,12 @@ class ReserveVolumes(SystemCommand, frozen=True, kw_only=True, tag="reserve_volu
     `seeds` has the `VolumeRecord.seed` of each volume that is about to get the client's files.
     """
 
-    since: ClassVar[int] = 2
-    fields_since: ClassVar[dict[str, int]] = {"seeds": 7}
-
     reservations: tuple[Reservation, ...]
     seeds: dict[str, str] = msgspec.field(default_factory=dict)
 
 
 class ConfirmVolume(SystemCommand, frozen=True, kw_only=True, tag="confirm_volume"):
     """`node` has the volume. With `replaces`, it has the data that was lost on that node: restored or found again."""
-
-    since: ClassVar[int] = 2
 
     volume: str
     node: NodeId
@@ -49,8 +44,6 @@ class ConfirmVolume(SystemCommand, frozen=True, kw_only=True, tag="confirm_volum
 class ReportMissingVolume(SystemCommand, frozen=True, kw_only=True, tag="report_missing_volume"):
     """`allocation` cannot start because the volume is no longer on its node."""
 
-    since: ClassVar[int] = 2
-
     volume: str
     allocation: AllocationId
 
@@ -58,15 +51,11 @@ class ReportMissingVolume(SystemCommand, frozen=True, kw_only=True, tag="report_
 class RecordVolumeBackup(SystemCommand, frozen=True, kw_only=True, tag="record_volume_backup"):
     """A backup of the volume that began at `at_ms` has been sent in full."""
 
-    since: ClassVar[int] = 2
-
     volume: str
 
 
 class AcceptEmptyVolumes(Change, frozen=True, kw_only=True, tag="accept_empty_volumes"):
     """Give up the lost data that blocks `service`. `reservations` place its bind mounts again."""
-
-    since: ClassVar[int] = 2
 
     service: ServiceId
     reservations: tuple[Reservation, ...] = ()

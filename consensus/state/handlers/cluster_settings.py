@@ -5,10 +5,9 @@ from typing import Final, assert_never
 import msgspec
 from msgspec import UNSET
 
-from consensus.state.approvals import adopt_approvals
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import BeginEpoch, ChangeSettings, ClusterCommand, RaiseSchema
-from consensus.state.handlers.project_limits import adopt_independent_projects
+from consensus.state.handlers.migrations import migrate
 from consensus.state.handlers.results_and_validation import (
     NOTHING,
     CommandRejected,
@@ -18,11 +17,7 @@ from consensus.state.handlers.results_and_validation import (
     touch_plans,
 )
 from consensus.state.handlers.updates import abandon_updates
-from consensus.state.handlers.volumes import adopt_volumes
-from consensus.state.host_ties import adopt_homes
 from consensus.state.schema import explain_lag
-from consensus.state.schema_gates import SchemaGate
-from consensus.state.sso_users import adopt_owners
 from orca.model.ids import StateRevision
 
 VOTERS_MAX: Final = 7
@@ -105,13 +100,6 @@ def _raise_schema(state: ClusterState, at: StateRevision, command: RaiseSchema) 
     lag = explain_lag(state, command.to)
     if lag:
         raise CommandRejected("conflict", f"not every node supports schema {command.to}: {lag}")
-    adopt_approvals(state, command.to)
-    adopt_owners(state, command.to)
-    adopt_independent_projects(state, command.to, command.at_ms)
-    state.schema = command.to
-    adopt_volumes(state)
-    if state.schema >= SchemaGate.HOST_HOMES:
-        adopt_homes(state)
-        state.settings = msgspec.structs.replace(state.settings, upgraded_at_ms=command.at_ms)
+    migrate(state, command.to, command.at_ms)
     touch_plans(state, at)
     return NOTHING

@@ -51,7 +51,7 @@ def _adapted_like(present: ServiceSpec, earlier: ServiceSpec) -> ServiceSpec:
     if present.has_append_only_file and can_get_append_only_file(earlier):
         earlier = replace(earlier, has_append_only_file=True)
 
-    # Earlier releases leave a port on loopback to Docker. They never meet a `present` spec that relays one.
+    # A port on loopback that Docker serves now stays with Docker.
     keeps_loopback = bool(loopback_relays_of(present))
     ports = (port for port in earlier.ports if keeps_loopback or is_on_every_address(port))
     relayable = {port.host_port for port in ports if can_relay(earlier, port)}

@@ -1,9 +1,5 @@
 """Validate project limits, and keep the names of previews apart from other projects; see `preview_names`."""
 
-import re
-from collections.abc import Iterator
-from typing import Final
-
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import Command, ConfirmVolume, CreateApiToken, PutServices
 from consensus.state.commands.restores import RestoreProject
@@ -13,9 +9,6 @@ from consensus.state.preview_names import SEPARATOR, named_source, owner_of, pre
 from consensus.state.schema_gates import SchemaGate
 from consensus.state.traffic_claims import granted_projects
 from orca.model.ids import PROJECT_NAME, ProjectName
-from orca.model.units import WallMs
-
-_WORD: Final = re.compile(r"[a-z0-9-]+")
 
 
 def check_limits(state: ClusterState, command: Command) -> None:
@@ -68,33 +61,6 @@ def record_independent_projects(state: ClusterState, command: Command) -> None:
         owner = owner_of(state, project)
         if owner is not None and owner not in limit and project not in state.project_copies:
             state.independent_projects[project] = command.at_ms
-
-
-def adopt_independent_projects(state: ClusterState, schema: int, at_ms: WallMs) -> None:
-    """Before the state moves to `schema`, record every name that is or was in use, so that no limit gains one."""
-    if not state.schema < SchemaGate.TEAM_PREVIEWS <= schema:
-        return
-    # A word that is not a project only costs a team one name, while a missed project would expose its data.
-    words = set(_WORD.findall(" ".join(_texts_that_name_projects(state))))
-    for name in filter(named_source, sorted(words)):
-        state.independent_projects[name] = at_ms
-
-
-def _texts_that_name_projects(state: ClusterState) -> Iterator[str]:
-    yield from (*state.services, *state.volumes, *state.secrets, *state.failover, *state.project_copies, *state.quotas)
-    for projects in state.shared_domains.values():
-        yield from projects
-    for grants in (state.api_tokens, state.sso_rules, state.webhooks):
-        for grant in grants.values():
-            yield from grant.projects
-    yield from (hook.project for hook in state.webhooks.values())
-
-    # These outlast a project. The marks of its deploys and the audit log reach back furthest.
-    yield from (*state.removed, *state.former_services, *state.expired_copies, *state.leftovers, *state.deploy_marks)
-    yield from (record.subject for record in state.audit.values())
-    yield from state.known_backups.volumes
-    if repository := state.known_backups.repository:
-        yield from (status.volume for status in repository.status.copies)
 
 
 def _new_limit(command: Command) -> tuple[ProjectName, ...]:

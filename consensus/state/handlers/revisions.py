@@ -58,7 +58,7 @@ def next_revision(
 
 
 def storable_kind(state: ClusterState, kind: RevisionKind) -> RevisionKind | None:
-    """Return `kind` if every node can decode it."""
+    """Return `kind` if the active schema records it."""
     return kind if state.schema >= SchemaGate.REVISION_KINDS else None
 
 

@@ -37,7 +37,6 @@ from consensus.state.handlers.secret_versions import (
 from consensus.state.handlers.services import roll_out_secret_users
 from consensus.state.own_secrets import movable, own_id, public_id
 from consensus.state.records import DataKeyRecord, SecretPin, SecretRecord
-from consensus.state.schema_gates import SchemaGate
 from consensus.state.secret_pins import users_of
 from orca.model.ids import NodeId, SecretId, StateRevision, display_name
 from orca.model.sources.variables import SECRET_SUFFIX
@@ -138,10 +137,11 @@ def _put_secrets(state: ClusterState, at: StateRevision, command: PutSecrets) ->
     make_present(state, new_versions(state, at, command.entries, command, is_deployed=False))
     touch_plans(state, at)
     names = tuple(entry.secret for entry in command.entries)
-    if state.schema >= SchemaGate.PROJECT_VARIABLES:
-        # A deploy that has read the earlier variables would store them again.
-        variables = [name for name in names if name.endswith(SECRET_SUFFIX)]
-        set_marks(state, at, subjects_of((), secrets=variables), "change", command)
+
+    # A deploy that has read the earlier variables would store them again.
+    variables = [name for name in names if name.endswith(SECRET_SUFFIX)]
+    set_marks(state, at, subjects_of((), secrets=variables), "change", command)
+
     rotate_without_rollout(state, names)
     changes = roll_out_secret_users(state, at, dict.fromkeys(names, at), command)
     return HandlerResult(changes=tuple(changes), secrets=names)

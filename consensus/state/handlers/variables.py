@@ -14,7 +14,6 @@ from consensus.state.cluster import ClusterState
 from consensus.state.handlers.secret_versions import make_present
 from consensus.state.records import SecretPin
 from consensus.state.releases import services_of
-from consensus.state.schema_gates import SchemaGate
 from orca.model.core_api_view import ChangeAction, ServiceChange
 from orca.model.ids import ProjectName, SecretId
 from orca.model.sources.variables import variables_secret
@@ -24,8 +23,6 @@ def pin_variables(
     state: ClusterState, changes: Sequence[ServiceChange], carried: Collection[SecretId], outgoing: Sequence[SecretPin]
 ) -> None:
     """Pin the revisions that a deploy has made. `outgoing` are the versions that its `carried` secrets replace."""
-    if state.schema < SchemaGate.PROJECT_VARIABLES:
-        return
     for change in changes:
         if change.action is ChangeAction.NOTHING:
             continue

@@ -115,14 +115,6 @@ def _rehomed(record: VolumeRecord, source: NodeId, target: NodeId) -> VolumeReco
     return replace(_without_node(record, source), homes=tuple(homes))
 
 
-def adopt_volumes(state: ClusterState) -> None:
-    """Migrate to schema 2: pin the bind mounts of running replicas. Of two in one slot, the newer wins."""
-    first_wins = state.schema >= SchemaGate.VOLUME_IDENTITY
-    for one in sorted(state.allocations.values(), key=lambda one: (one.created_at_ms, one.id), reverse=first_wins):
-        if one.desired is DesiredStatus.RUNNING:
-            settle_volumes(state, one)
-
-
 def lose_volumes(state: ClusterState, node: NodeId, at_ms: WallMs = WallMs(0)) -> None:
     """Mark the data on a node that is being removed as lost. Schema 1 forgets it instead."""
     for record in list(state.volumes.values()):

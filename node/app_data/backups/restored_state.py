@@ -9,7 +9,6 @@ from cryptography import x509
 from consensus.raft import epoch_number, next_epoch
 from consensus.scheduler.job_results import recorded_results
 from consensus.state.apply import apply
-from consensus.state.approvals import adopt_approvals
 from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.commands import (
     AdmitNode,
@@ -30,11 +29,11 @@ from consensus.state.commands import (
 from consensus.state.commands.base import SCHEMA
 from consensus.state.commands.public_address import RemoveFloatingIp, RemoveZone
 from consensus.state.drill import is_remote, isolated, way_out
+from consensus.state.handlers.migrations import migrate
 from consensus.state.handlers.postgres import dissolve_group
 from consensus.state.handlers.restores import abandon_restores
 from consensus.state.handlers.revisions import deadline_of
 from consensus.state.handlers.updates import abandon_updates
-from consensus.state.handlers.volumes import adopt_volumes
 from consensus.state.repository_records import RepositoryRecord
 from consensus.state.snapshot import decode_snapshot
 from node.app_data.backups.coverage import mounts_by_volume, specs_in_use
@@ -103,9 +102,7 @@ class _StateRestorer:
             self._apply(command)
         own = self._certify()
         # Migrate before removing the old nodes, or schema 1 would forget their volumes. They never rejoin.
-        adopt_approvals(state, SCHEMA)
-        state.schema = SCHEMA
-        adopt_volumes(state)
+        migrate(state, SCHEMA, self._at_ms)
         for service, group in list(state.postgres.items()):
             dissolve_group(state, service, group.primary, self._at_ms)
         state.failover.clear()

@@ -10,7 +10,7 @@ import trio
 
 from consensus.driver import ReplicaDriver
 from consensus.state.commands import ConfirmVolume, ReportMissingVolume
-from consensus.state.commands.base import SCHEMA
+from consensus.state.commands.base import OLDEST_WORKING_SCHEMA
 from consensus.state.service_table import has_mounts
 from consensus.state.volume_queries import (
     Loss,
@@ -90,7 +90,7 @@ class VolumeMonitor:
         while True:
             seen, steps = self._observed.changes, []
             # A state that is not migrated yet may record no volumes, and this node would claim the binds of others.
-            is_migrated = self._replica.state.schema >= SCHEMA
+            is_migrated = self._replica.state.schema >= OLDEST_WORKING_SCHEMA
             if is_migrated and self._node in self._replica.state.nodes:
                 steps = [*self._confirmations(), *self._discoveries(), *self._upgrades(), *self._reclaims()]
                 steps += self._fetches()

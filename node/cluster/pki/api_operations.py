@@ -12,9 +12,10 @@ from cryptography.hazmat.primitives.asymmetric import ec
 
 from consensus.driver import ReplicaDriver
 from consensus.state.cluster import ClusterState
-from consensus.state.commands import Command, CreateJoinToken, RemoveNode, RevokeJoinToken
+from consensus.state.commands import Command, CreateJoinToken, RemoveNode, RevokeJoinToken, StopService
 from consensus.state.handlers.nodes import unfinished_replicas
 from consensus.state.records import NodeRecord
+from consensus.state.schema_gates import SchemaGate
 from consensus.state.volume_queries import volumes_on
 from node.cluster.node_admin_and_placement import find_node
 from node.cluster.pki.cluster_ca import cross_sign, encode_key, make_authority
@@ -189,7 +190,7 @@ class PkiService:
             raise ConflictError(
                 f"{record.name} cannot remove itself; send the request to another node, or use `orca leave`"
             )
-        volume_notes = self._describe_lost_volumes(record.id)
+        volume_notes = await self._protect_volumes(record.id, is_forced=is_forced, by=by)
         await self._propose(
             RemoveNode(
                 request_id=self._request_id(),
@@ -214,15 +215,31 @@ class PkiService:
             )
         return NodeRemoval(observation=self._observation(), node=record.id, name=record.name, notes=tuple(notes))
 
-    def _describe_lost_volumes(self, node: NodeId) -> list[str]:
-        """Describe the data lost by removing `node`."""
+    async def _protect_volumes(self, node: NodeId, *, is_forced: bool, by: Author) -> list[str]:
+        """Describe the data lost by removing `node`, and keep its services from starting without that data."""
         state = self._state
         volumes = volumes_on(state, node)
         notes = [f"volume {label} is lost with the node" for label in volumes]
+        if not is_forced and unfinished_replicas(state, node):
+            return notes  # the removal will be rejected
+
         users = {one for found in volumes.values() for one in found if not state.services[one].spec.is_global}
         for service in sorted(users):
             name = display_name(service)
-            notes.append(f"{name} waits for its data; `orca status {name}` names the command that brings it back")
+            if state.schema >= SchemaGate.STORAGE:
+                notes.append(f"{name} waits for its data; `orca status {name}` names the command that brings it back")
+                continue
+            # A lost node has to go before a state of schema 1 can be migrated, and that state forgets its volumes.
+            await self._propose(
+                StopService(
+                    request_id=self._request_id(),
+                    at_ms=self._clock.wall(),
+                    actor=by.actor,
+                    origin=by.origin,
+                    service=service,
+                )
+            )
+            notes.append(f"{name} was stopped; `orca start {name}` starts it without that data")
         return notes
 
     def find_node(self, name: str) -> NodeRecord:

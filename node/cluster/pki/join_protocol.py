@@ -8,7 +8,7 @@ import structlog
 import trio
 
 from consensus.driver import ReplicaDriver
-from consensus.state.commands.base import SCHEMA
+from consensus.state.commands.base import OLDEST_WORKING_SCHEMA
 from node.cluster.pki.certificate_issuer import Issuer
 from node.cluster.pki.cluster_ca import (
     certified_key,
@@ -146,7 +146,7 @@ class JoinServer:
             _log.warning("join rejected", address=address, token=request.token[:16], reason=error.message)
             raise
         try:
-            if request.schema < SCHEMA:
+            if request.schema < OLDEST_WORKING_SCHEMA:
                 raise too_old_error(request.name[:64])
             key = verify_join_request(request, self._replica.state, self._credentials.cluster, self._clock.wall())
             await self._wait_for_key()

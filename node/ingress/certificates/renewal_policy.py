@@ -48,7 +48,7 @@ def due_domains(state: ClusterState, now_ms: WallMs, busy: Collection[str]) -> I
     wanted = [domain for domain in public_domains(state) if domain not in busy]
     for domain in sorted(wanted, key=lambda one: orders[one].next_at_ms if one in orders else 0):
         order = orders.get(domain)
-        if order is None or (_is_due(order, now_ms) and not is_claimed(order, now_ms, state.schema)):
+        if order is None or (_is_due(order, now_ms) and not is_claimed(order, now_ms)):
             yield domain
 
 

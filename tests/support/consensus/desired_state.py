@@ -7,6 +7,7 @@ import msgspec
 from consensus.state.apply import apply
 from consensus.state.cluster import ClusterState, Outcome, ServiceRecord
 from consensus.state.commands import (
+    AdmitNode,
     Command,
     PauseService,
     PromoteService,
@@ -20,6 +21,7 @@ from consensus.state.commands import (
     StartService,
     StopService,
 )
+from consensus.state.commands.base import SCHEMA
 from orca.model.ids import LogIndex, ProjectName, RequestId, ServiceId, ServiceName, SpecRevision
 from orca.model.rollout_settings import DeploySpec
 from orca.model.spec import ContainerImage, ServiceSpec, template_of
@@ -64,14 +66,19 @@ def image(state: ClusterState) -> bytes:
 
 
 class Cluster:
-    """A `ClusterState` that commands are applied to, one index after the other."""
+    """A `ClusterState` that commands are applied to, one index after the other.
+
+    It starts at the latest schema, as a new cluster does. A test of older logs lowers `state.schema` first.
+    """
 
     def __init__(self) -> None:
-        self.state = ClusterState()
+        self.state = ClusterState(schema=SCHEMA)
         self.index = 0
         self.at_ms = 1_000_000
 
     def apply(self, command: Command) -> Outcome:
+        if isinstance(command, AdmitNode) and not command.schema and command.node not in self.state.nodes:
+            command = msgspec.structs.replace(command, schema=self.state.schema)
         self.index += 1
         outcome = apply(self.state, LogIndex(self.index), command)
         self.state.check_invariants()

@@ -1,6 +1,6 @@
 """An in-memory cluster with a scheduler, on the latest state schema."""
 
-from consensus.state.commands import AdmitNode, RaiseSchema
+from consensus.state.commands import RaiseSchema
 from consensus.state.commands.base import SCHEMA
 from tests.support.node.scheduling import Admitted
 
@@ -9,14 +9,13 @@ class Upgraded(Admitted):
     @classmethod
     def running(cls, *specs, schema=SCHEMA):
         cluster = cls()
-        cluster.upgrade(schema)
+        cluster.state.schema = schema
         cluster.deploy(*specs)
         return cluster
 
     def upgrade(self, schema=SCHEMA):
-        for node in self.nodes:
-            self.apply(AdmitNode(node=node.id, name=node.name, at_ms=self.at_ms, schema=schema))
-        self.order(RaiseSchema, to=schema)
+        if self.state.schema < schema:
+            self.order(RaiseSchema, to=schema)
 
     def order(self, command, **fields):
         outcome = self.apply(command(**self._stamp(), **fields))

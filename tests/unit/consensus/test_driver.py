@@ -13,11 +13,13 @@ import trio.testing
 
 import consensus.proposals_and_reads
 from consensus.driver import ReplicaDriver
+from consensus.founding import founding_write
 from consensus.log_store_interface import Entry, HardState, LogWrite, MemoryLogStore
 from consensus.replica import AppliedCommand, Replica
 from consensus.scheduler.observed_state import ObservedState
 from consensus.state.cluster import Outcome
 from consensus.state.commands import AcquireLease, AdmitNode, PutServices, SpecEntry, StopService
+from consensus.state.commands.base import SCHEMA
 from orca.clock_rng_ids import IdSource
 from orca.errors import (
     NotAvailableError,
@@ -55,6 +57,8 @@ class Rig:
 
     def __init__(self, store: MemoryLogStore | None = None, ids: IdSource | None = None, **limits: int) -> None:
         self.store = store or MemoryLogStore()
+        if not self.store.load().last_index:
+            self.store.write(founding_write([NODE]))
         self.observed = ObservedState(nodes={NODE: make_node("a")})
         self.commands: list[AppliedCommand] = []
         self.notes: list[str] = []
@@ -97,7 +101,7 @@ class Rig:
         self.refusals.append(reason)
 
     async def admit(self, name: str = "a") -> Outcome:
-        return await self.driver.propose(AdmitNode(node=NODE, name=name, at_ms=WallMs(0)))
+        return await self.driver.propose(AdmitNode(node=NODE, name=name, at_ms=WallMs(0), schema=SCHEMA))
 
     async def put(self, image: str = "web:1", **fields: Any) -> Outcome:
         spec = make_spec(image=image, **fields)
@@ -136,11 +140,11 @@ async def test_leader_expires_an_unrenewed_lease() -> None:
 async def test_command_that_an_older_release_would_not_understand_is_not_proposed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(StopService, "since", 2)
+    monkeypatch.setattr(StopService, "since", SCHEMA + 1)
     async with running(Rig()) as rig:
         await rig.admit()
         stop = StopService(request_id=RequestId("r"), at_ms=WallMs(0), actor="ann", service=ServiceId("default/web"))
-        with pytest.raises(NotAvailableError, match="needs schema 2"):
+        with pytest.raises(NotAvailableError, match=f"needs schema {SCHEMA + 1}"):
             await rig.driver.propose(stop)
 
 
@@ -148,7 +152,7 @@ async def test_concurrent_changes_get_separate_outcomes(monkeypatch: pytest.Monk
     async with running(Rig()) as rig:
         await rig.admit()
         monkeypatch.setattr(consensus.proposals_and_reads, "PROPOSALS_MAX", 3)
-        names = [AdmitNode(node=NODE, name=name, at_ms=WallMs(0)) for name in ("b", "", "d", "e")]
+        names = [AdmitNode(node=NODE, name=name, at_ms=WallMs(0), schema=SCHEMA) for name in ("b", "", "d", "e")]
         first, bad, last, late = await rig.driver.propose_all(names)
         assert isinstance(first, Outcome)
         assert not first.error

@@ -4,11 +4,13 @@ import random
 
 import pytest
 
+from consensus.founding import founding_write
 from consensus.log_store_interface import Entry, HardState, LoadedLog, LogWrite, MemoryLogStore
-from consensus.raft import Apply, LeaderChanged, Proposed, ProposedMany, collect_write
-from consensus.replica import Replica, Tick
+from consensus.raft import Apply, LeaderChanged, Proposed, ProposedMany, Tick, collect_write
+from consensus.replica import Replica
 from consensus.scheduler.observed_state import ObservedState
-from consensus.state.commands import AdmitNode, PutServices, SpecEntry
+from consensus.state.commands import AdmitNode, PutServices, RaiseSchema, SpecEntry
+from consensus.state.commands.base import OLDEST_WORKING_SCHEMA, SCHEMA
 from orca.errors import PeerProtocolError, StoreCorruptError
 from orca.model.ids import LogIndex, NodeId, RequestId, Term
 from orca.model.spec import ServiceSpec
@@ -25,6 +27,8 @@ class Bench:
 
     def __init__(self, store: MemoryLogStore | None = None, **limits: int) -> None:
         self.store = store or MemoryLogStore()
+        if not self.store.load().last_index:
+            self.store.write(founding_write([NODE]))
         loaded = self.store.load()
         self.replica = Replica(NODE, frozenset({NODE}), loaded, random.Random(1), CountingIds(), **limits)
         self.step(Tick())
@@ -122,9 +126,24 @@ def test_few_large_changes_are_reason_enough_to_compact() -> None:
     assert bench.replica.is_compaction_due
 
 
+def test_leader_plans_nothing_until_an_older_state_is_upgraded() -> None:
+    bench = Bench()
+    bench.step(bench.replica.propose(AdmitNode(node=NODE, name="a", at_ms=WallMs(0), schema=SCHEMA)))
+    bench.put(make_spec())
+    bench.replica.state.schema = OLDEST_WORKING_SCHEMA - 1
+    assert bench.plan() is None
+    assert bench.replica.plan_due_at_ms() is None, "it would wake without a pause"
+
+    bench.step(bench.replica.propose(RaiseSchema(to=SCHEMA, request_id="raise", at_ms=WallMs(1), actor="leader")))
+    assert bench.plan() is not None
+
+
 def test_many_proposals_of_one_step_are_applied_in_order() -> None:
     bench = Bench()
-    names = [bench.replica.propose(AdmitNode(node=NODE, name=str(number), at_ms=WallMs(0))) for number in range(9)]
+    names = [
+        bench.replica.propose(AdmitNode(node=NODE, name=str(number), at_ms=WallMs(0), schema=SCHEMA))
+        for number in range(9)
+    ]
     bench.step(ProposedMany(proposals=tuple(names)))
     assert bench.replica.state.nodes[NODE].name == "8"
 

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from consensus.log_store_interface import Entry, HardState, LoadedLog
 from consensus.raft import AddLearner, MessageReceived, Promote, RaftConfig, RaftMachine, SendMessage, Tick
 from consensus.raft.events import Restarted
-from consensus.raft.messages import Heartbeat, PreVote, PreVoteReply, RequestVote, VoteReply
+from consensus.raft.messages import Heartbeat, LogReport, PreVote, PreVoteReply, RequestVote, VoteReply
 from tests.unit.consensus.driver_group import group, until
 
 LONG_S = 60
@@ -155,13 +155,21 @@ def sent(machine, sender, message):
 
 
 async def test_restarted_voter_abstains_in_the_terms_that_its_peers_have_reached(autojump_clock):
-    """The replies are those of a release that does not know the query."""
     machine = machine_of_three()
-    machine.step(Restarted(), 0.0)
+    query = next(effect.message.restart for effect in machine.step(Restarted(), 0.0) if isinstance(effect, SendMessage))
+    report = LogReport(
+        query_id=query.query_id,
+        last_index=0,
+        last_term=0,
+        commit_index=0,
+        voters=(),
+        is_leader=False,
+        has_forgotten=False,
+    )
     request = RequestVote(term=5, epoch=0, last_index=1, last_term=1)
     assert not any(isinstance(message, VoteReply) for message in sent(machine, "b", request))
     for peer in "bc":
-        sent(machine, peer, PreVoteReply(term=5, epoch=0, for_term=0, is_granted=False))
+        sent(machine, peer, PreVoteReply(term=5, epoch=0, for_term=0, is_granted=False, report=report))
     assert sent(machine, "b", request) == [VoteReply(term=5, epoch=0, is_granted=False)]
     assert sent(machine, "b", replace(request, term=6)) == [VoteReply(term=6, epoch=0, is_granted=True)]
 

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from consensus.scheduler.context import build_context
 from consensus.scheduler.failover.controller import plan_failover
-from consensus.state.commands import CreateApiToken, decode_command
+from consensus.state.commands import CreateApiToken
 from node.app_data.backups.job_catalog import file_jobs
 from node.app_data.backups.schedule import is_due
 from node.workloads.log_archive.retention import expired
@@ -32,17 +32,10 @@ def token(name, at_ms):
 @pytest.mark.parametrize(("jump_ms", "kept"), [(YEAR, {"old", "new"}), (0, {"new"})])
 def test_new_token_prunes_only_what_has_expired_beyond_doubt(jump_ms, kept):
     bench = Bench()
-    bench.replica.state.schema = 6
     bench.step(bench.replica.propose(token("old", 1)))
     bench.replica.clock_jump_ms = lambda: jump_ms
     bench.step(bench.replica.propose(token("new", YEAR)))
     assert bench.replica.state.api_tokens.keys() == kept
-
-
-def test_older_nodes_get_no_new_field():
-    replica = Bench().replica
-    replica.clock_jump_ms = lambda: YEAR
-    assert decode_command(replica.propose(token("new", YEAR)).payload) == token("new", YEAR)
 
 
 @pytest.mark.parametrize("jump_ms", [YEAR, -HOUR])
@@ -72,7 +65,6 @@ async def test_deletion_from_the_future_expires_in_the_usual_time():
 @pytest.mark.parametrize(("schema", "error"), [(5, "conflict"), (6, "")])
 def test_claim_from_the_future_is_taken_over(make, schema, error):
     cluster = make()
-    cluster.state.nodes.update({node.id: replace(node, schema=6) for node in cluster.state.nodes.values()})
     cluster.state.schema = schema
     cluster.at_ms += DAY
     cluster.claim(N1)
@@ -82,7 +74,6 @@ def test_claim_from_the_future_is_taken_over(make, schema, error):
 
 def test_backup_schedule_from_the_future_begins_now():
     cluster = Saving()
-    cluster.state.schema = 6
     cluster.state.backups = replace(cluster.backups, since_ms=cluster.at_ms + HOUR)
     (job,) = file_jobs(cluster.state)
     assert is_due(job, cluster.at_ms)
@@ -93,7 +84,6 @@ def test_backup_schedule_from_the_future_begins_now():
 @pytest.mark.parametrize("deploy", [{}, MIGRATE | {"before_timeout_s": 600.0}])
 def test_rollout_from_the_future_fails_in_the_usual_time(deploy):
     world = rolled_out(replicas=1)
-    world.state.schema = 6
     world.put(make_spec(image="web:2", deploy=deploy | {"auto_rollback": False}, **PROBED), at_ms=YEAR)
     world.think_all()
     assert world.record().rollout.state is RolloutState.PROGRESSING

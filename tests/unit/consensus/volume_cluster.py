@@ -36,15 +36,18 @@ class VolumeCluster(Cluster):
     @classmethod
     def running(cls, *specs, upgraded=True):
         """By default one database, which is placed on A."""
+        specs = specs or (database(),)
         cluster = cls(nodes=tuple(map(make_node, "abcd")))
-        if upgraded:
-            cluster.upgrade()
-        for spec in specs or (database(),):
-            cluster.deploy(spec)
+        if not upgraded:
+            cluster.state.schema = 1
+        # A volume gets a second writer only from a deploy that names both.
+        for count in range(1, len(specs) + 1):
+            cluster.deploy(*specs[:count])
         return cluster
 
-    def deploy(self, spec):
-        assert not self.put(spec).error
+    def deploy(self, *specs):
+        outcome = self.put(*specs)
+        assert not outcome.error, outcome.message
         self.settle()
 
     def propose(self, kind, **fields):

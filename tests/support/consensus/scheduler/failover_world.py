@@ -3,7 +3,8 @@
 from msgspec.structs import replace
 
 from consensus.scheduler.planner import make_plan
-from consensus.state.commands import AdmitNode, RaiseSchema
+from consensus.state.commands import AdmitNode
+from consensus.state.commands.base import SCHEMA
 from consensus.state.failover_records import FailoverPhase
 from consensus.verdict.views import views_with_protection
 from node.services.views import service_view
@@ -36,7 +37,7 @@ class FailoverWorld(Admitted):
     """The standby that is ahead of the others when an owner fails."""
 
     @classmethod
-    def running(cls, *specs, nodes="abc", schema=4, arm="", **pools):
+    def running(cls, *specs, nodes="abc", schema=SCHEMA, arm="", **pools):
         machines = {name: "aarch64" if name in arm else "x86_64" for name in nodes}
         world = cls.empty([replace(make_node(name), architecture=machines[name]) for name in nodes], schema, **pools)
         outcome = world.put(*(specs or (app(),)))
@@ -45,12 +46,11 @@ class FailoverWorld(Admitted):
         return world
 
     @classmethod
-    def empty(cls, nodes, schema=5, **pools):
+    def empty(cls, nodes, schema=SCHEMA, **pools):
         world = cls(nodes=tuple(nodes))
         world.faults, world.pools = {}, pools
-        for node in world.nodes:
-            world.apply(AdmitNode(node=node.id, name=node.name, at_ms=world.at_ms, schema=schema))
-        world.order(RaiseSchema, to=schema)
+        world.state.schema = schema
+        world.report_pools()
         return world
 
     @property

@@ -18,7 +18,7 @@ from tests.support.consensus.scheduler.fake_world import make_node
 
 def cluster(hosts="a b c", voters="abc", witness=""):
     """Each word of `hosts` is a host, and each of its letters a node."""
-    world = FailoverWorld.empty([make_node(name) for name in hosts.replace(" ", "")], schema=6)
+    world = FailoverWorld.empty([make_node(name) for name in hosts.replace(" ", "")])
     for number, names in enumerate(hosts.split()):
         for offset, name in enumerate(names):
             move_to_host(world, name, f"192.0.2.{number + 1}:{6881 + offset}")
@@ -31,9 +31,7 @@ def cluster(hosts="a b c", voters="abc", witness=""):
 
 def move_to_host(world, name, address):
     addresses = NodeAddresses(mesh=address)
-    assert not world.apply(
-        AdmitNode(node=f"n-{name}", name=name, at_ms=world.at_ms, addresses=addresses, schema=6)
-    ).error
+    assert not world.apply(AdmitNode(node=f"n-{name}", name=name, at_ms=world.at_ms, addresses=addresses)).error
 
 
 def service(path, *networks, **fields):

@@ -5,6 +5,7 @@ from typing import Any
 
 from consensus.state.cluster import CertificateRecord, NodeRecord, Outcome
 from consensus.state.commands import AdmitNode, Change, CreateJoinToken, RedeemJoinToken
+from consensus.state.commands.base import SCHEMA
 from orca.model.ids import NodeId, RequestId, TokenId
 from orca.model.node import NodeAddresses
 from orca.model.units import WallMs
@@ -63,7 +64,7 @@ def redemption(node: str = "n-2", **fields: Any) -> dict[str, Any]:
         "key": f"key-{node}",
         "addresses": NodeAddresses(mesh="10.0.0.2:6881"),
         "certificate": certificate(f"c-{node}"),
-        "schema": 1,
+        "schema": SCHEMA,
     }
     return {**plain, **fields}
 

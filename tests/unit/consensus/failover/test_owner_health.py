@@ -30,8 +30,8 @@ class FailingWorld(FailoverWorld):
                 self.statuses[allocation] = replace(status, started_at_ms=self.at_ms)
 
 
-def running(failover=SETTING, schema=6):
-    world = FailingWorld.running(app(failover=failover), schema=schema)
+def running(failover=SETTING):
+    world = FailingWorld.running(app(failover=failover))
     world.run(30)
     return world, world.group.owner, world.view().owner_name
 
@@ -57,13 +57,6 @@ def test_stuck_owner_stays_unless_two_other_nodes_are_healthy():
     world.faults = {name: STUCK, world.view().standbys[0].node_name: {"fault": CopyFault.FULL}}
     world.run(60)
     assert world.group.owner == owner
-
-
-def test_cluster_with_an_earlier_release_records_no_stall():
-    world, owner, name = running(schema=5)
-    world.faults = {name: STUCK}
-    world.run(30)
-    assert (world.group.owner, world.group.stalled_since_ms) == (owner, None)
 
 
 @pytest.mark.parametrize(("failure", "moves"), [({"has_failed_to_start": True}, True), ({"exit_code": 1}, False)])

@@ -5,9 +5,7 @@ from msgspec.structs import replace
 
 from consensus.scheduler.placement.feasible import check_static_fit
 from consensus.scheduler.placement.node_snapshot import snapshot_nodes
-from consensus.state.commands import PinImage
 from consensus.state.host_ties import host_tie
-from consensus.state.schema import schema_of, schema_of_spec
 from orca.model.architectures import linux_architectures
 from orca.model.image_pin import ImagePin, with_pin
 from orca.model.job_derivation import job_of
@@ -30,7 +28,6 @@ def world():
     """The nodes a and b are x86, and c is ARM."""
     made = ThreeNodes(nodes=tuple(map(make_node, "abc")))
     made.change_facts("n-c", architecture="aarch64")
-    made.upgrade()
     return made
 
 
@@ -82,7 +79,7 @@ def test_reasons_name_both_architectures(world):
 
 
 def test_node_of_another_architecture_gets_no_standby():
-    world = FailoverWorld.running(with_pin(app(), BUILT.with_architectures(("amd64",))), schema=5, arm="a")
+    world = FailoverWorld.running(with_pin(app(), BUILT.with_architectures(("amd64",))), arm="a")
 
     assert set(world.group.members) == {"n-b", "n-c"}
     (gap,) = world.view().protection.gaps
@@ -91,7 +88,7 @@ def test_node_of_another_architecture_gets_no_standby():
 
 def test_project_on_three_nodes_of_its_architecture_is_protected_unless_a_service_needs_the_fourth():
     database = with_pin(app("db"), BUILT.with_architectures(("amd64",)))
-    world = FailoverWorld.running(database, nodes="abcd", schema=5, arm="a")
+    world = FailoverWorld.running(database, nodes="abcd", arm="a")
     assert world.view().protection.label == "protected"
 
     world.put(app("web", volume="", placement=ON_ARM))
@@ -101,15 +98,13 @@ def test_project_on_three_nodes_of_its_architecture_is_protected_unless_a_servic
     assert gap.problem.startswith("web would stay down without a")
 
 
-def test_platform_and_architectures_need_schema_5_but_keep_the_replicas_and_their_host():
+def test_platform_and_architectures_keep_the_replicas_and_their_host():
     before = with_pin(make_spec(ports=(PortSpec(port=80, host_port=80, host_ip="192.0.2.1"),)), BUILT)
     pin = BUILT.with_architectures(("arm64",))
 
     for after in (with_pin(before, pin), replace(before, placement=ON_ARM)):
-        assert schema_of_spec(after) == 5
         assert template_hash(after) == template_hash(before)
         assert host_tie(after).is_strict
-    assert schema_of(PinImage(at_ms=0, service="default/web", template="t", pin=pin)) == 5
 
 
 def test_attestations_and_other_systems_in_a_manifest_list_are_no_architectures():

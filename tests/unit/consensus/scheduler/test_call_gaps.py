@@ -22,7 +22,7 @@ def in_mode(spec, mode):
 
 
 def deployed(*specs, **options):
-    world = FailoverWorld.running(*specs, schema=6, **options)
+    world = FailoverWorld.running(*specs, **options)
     world.put(*with_held_calls(world.state, specs))
     world.run()
     return world
@@ -41,7 +41,7 @@ def exceptions(world):
     ],
 )
 def test_project_from_before_the_upgrade_is_protected_by_its_next_deploy(specs):
-    assert "deploy again" in exceptions(FailoverWorld.running(*specs, schema=6))
+    assert "deploy again" in exceptions(FailoverWorld.running(*specs))
     assert exceptions(deployed(*specs)) == ""
 
 

@@ -3,7 +3,6 @@
 from typing import Any
 
 import pytest
-from msgspec.structs import replace
 
 from consensus.scheduler.context import build_context
 from consensus.scheduler.placement_explanation import explain_allocation
@@ -222,12 +221,9 @@ def test_removing_a_service_removes_its_jobs_but_prune_keeps_them() -> None:
     assert "another service" in world.put(make_spec(deploy=MIGRATE)).message
 
 
-@pytest.mark.parametrize(("schema", "job_fails"), [(1, False), (4, False), (4, True)])
-def test_automatic_rollback_does_not_start_a_service_that_was_stopped_during_its_job(schema, job_fails) -> None:
+@pytest.mark.parametrize("job_fails", [False, True])
+def test_automatic_rollback_does_not_start_a_service_that_was_stopped_during_its_job(job_fails) -> None:
     world = rolled_out(replicas=1)
-    world.state.schema = schema
-    for node, record in world.state.nodes.items():
-        world.state.nodes[node] = replace(record, schema=schema)
     world.put(make_spec(image="web:2", replicas=1, deploy={**MIGRATE, "auto_rollback": True, "before_timeout_s": 3.0}))
     world.think_all()
     world.stop("default/web")

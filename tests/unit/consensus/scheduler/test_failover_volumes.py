@@ -14,6 +14,7 @@ from node.app_data.backups.restore_target import check_pooled_target
 from node.app_data.pool.volume_changes import check_separate
 from orca.errors import ConflictError
 from orca.model.allocation import DesiredStatus, Phase
+from orca.model.failover import FailoverSpec, HistorySpec
 from orca.model.spec import MountKind, MountSpec, PlacementSpec
 from tests.support.consensus.scheduler.failover_world import FailoverWorld, app
 
@@ -61,8 +62,10 @@ def test_disposable_mount_stays_out_of_the_pool():
     assert FailoverWorld.running(app(mounts=(DATA, cache))).group.volume_ids == {"shop/data"}
 
 
-def test_removed_project_keeps_its_pool_until_only_binds_are_left():
-    world = FailoverWorld.running(app(mounts=(DATA, bind("/srv/uploads"))))
+def test_removed_project_without_history_keeps_its_pool_until_only_binds_are_left():
+    world = FailoverWorld.running(
+        app(mounts=(DATA, bind("/srv/uploads")), failover=FailoverSpec(history=HistorySpec(keep_s=0)))
+    )
     pooled = world.group.volumes
     world.order(RemoveService, service="shop/web")
     for allocation in list(world.state.allocations):

@@ -2,7 +2,7 @@
 
 import pytest
 
-from consensus.state.commands import AdmitNode, DrainNode
+from consensus.state.commands import DrainNode
 from node.services.request_to_command import plan_services
 from orca.model.allocation import Health, Phase
 from orca.model.core_api_view import ChangeAction, DeployRequest, RolloutState
@@ -26,9 +26,6 @@ def dependent(condition=DependencyCondition.HEALTHY, *, name="app", on="web", mo
 
 def placed(*specs):
     world = Admitted(nodes=ABC)
-    for node in ABC:
-        world.apply(AdmitNode(node=node.id, name=node.name, at_ms=world.at_ms, schema=2))
-    world.state.schema = 2
     world.put(*specs)
     world.think_all()
     return world

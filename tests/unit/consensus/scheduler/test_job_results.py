@@ -4,9 +4,7 @@ import pytest
 
 from consensus.state.commands import (
     AcceptEmptyVolumes,
-    AdmitNode,
     DrainNode,
-    RaiseSchema,
     RemoveNode,
     RestartService,
     ScaleService,
@@ -18,7 +16,6 @@ from orca.model.allocation import Phase
 from orca.model.core_api_view import RolloutState
 from orca.model.spec import DependencyCondition, DependencySpec, PlacementSpec, RestartPolicy, RestartSpec
 from tests.support.consensus.desired_state import make_spec
-from tests.unit.consensus.state.test_volume_homes import raise_schema
 from tests.unit.consensus.volume_cluster import VolumeCluster, database
 
 HOUR_MS = 3_600_000
@@ -33,7 +30,6 @@ EVERY_KIND = pytest.mark.parametrize("restart", KINDS.values(), ids=KINDS)
 def finished(spec, phase=Phase.COMPLETED):
     """Return a cluster in which the first replica of `spec` has ended, and that replica."""
     cluster = VolumeCluster.running(make_spec("other", replicas=0))
-    raise_schema(cluster)
     assert not cluster.put(spec).error
     cluster.think_all()
     one = cluster.copies()[0]
@@ -125,7 +121,6 @@ def test_job_prepares_its_volume_again_once_the_data_is_given_up():
 def test_migration_runs_again_once_its_database_starts_empty():
     on_a = PlacementSpec(node="a")
     cluster = VolumeCluster.running(database(name="db", placement=on_a))
-    raise_schema(cluster)
     migration = make_spec(restart=KINDS["job"], depends_on=(DependencySpec(service="db"),), placement=on_a)
     cluster.deploy(migration)
     removed(cluster, *cluster.copies())
@@ -134,22 +129,12 @@ def test_migration_runs_again_once_its_database_starts_empty():
     assert not cluster.record().results
 
 
-def test_nothing_is_recorded_until_every_node_can_read_it():
-    cluster = VolumeCluster.running(make_spec(restart=KINDS["job"]))
-    assert not cluster.record().results
-    raise_schema(cluster)
-    cluster.think_all()
-    assert [one.phase for one in cluster.record().results] == [Phase.COMPLETED]
-
-
 @pytest.mark.parametrize(
     ("schema", "phase", "error"),
     [(6, Phase.COMPLETED, ""), (6, Phase.FAILED, ""), (6, Phase.RUNNING, "conflict"), (5, Phase.COMPLETED, "conflict")],
 )
 def test_finished_job_does_not_keep_its_node_from_being_removed(schema, phase, error):
     cluster, replica = finished(make_spec(restart=KINDS["job"]), phase)
-    for node in cluster.nodes:
-        cluster.apply(AdmitNode(node=node.id, name=node.name, at_ms=cluster.at_ms, schema=schema))
-    cluster.do(RaiseSchema, to=schema)
+    cluster.state.schema = schema
     removal = RemoveNode(request_id="rm", actor="ann", at_ms=cluster.at_ms, node=replica.node)
     assert cluster.apply(removal).error == error

@@ -4,6 +4,7 @@ from typing import Any
 
 import pytest
 
+from consensus.state.commands.base import SCHEMA
 from consensus.state.records import NodeRecord
 from orca.model.core_api_view import RolloutState
 from orca.model.gpu import GpuRequest
@@ -95,7 +96,7 @@ def test_placement_waits_for_capacity_until_the_deadline() -> None:
 
 def test_placement_waits_for_an_unavailable_node_that_could_fit() -> None:
     world = World(nodes=(make_node("a"),))
-    world.state.nodes[NodeId("n-b")] = NodeRecord(id=NodeId("n-b"), name="b", admitted_at_ms=WallMs(0))
+    world.state.nodes[NodeId("n-b")] = NodeRecord(id=NodeId("n-b"), name="b", admitted_at_ms=WallMs(0), schema=SCHEMA)
     assert waited_ms(world, make_spec(resources=TOO_LARGE, deploy={"deadline_s": 40})) == 40_000
 
 

@@ -27,7 +27,7 @@ def report_of(world, node):
 
 @pytest.mark.parametrize("setting", [FailoverSpec(), FailoverSpec(standbys=0)])
 def test_owner_can_be_uninstalled_only_once_the_volumes_have_left_the_pool(setting):
-    world = FailoverWorld.running(app(failover=setting), schema=7)
+    world = FailoverWorld.running(app(failover=setting))
     owner = world.group.owner
     other = next(node for node in world.state.nodes if node != owner)
     take_down(world)
@@ -47,7 +47,7 @@ def test_owner_can_be_uninstalled_only_once_the_volumes_have_left_the_pool(setti
 
 @pytest.mark.parametrize("has_finished", [False, True])
 def test_later_removal_of_a_redeployed_project_keeps_its_volumes_in_the_pool(has_finished):
-    world = FailoverWorld.running(schema=7)
+    world = FailoverWorld.running()
     take_down(world, plain_volumes=True)
     if has_finished:
         world.run()
@@ -58,18 +58,12 @@ def test_later_removal_of_a_redeployed_project_keeps_its_volumes_in_the_pool(has
     assert world.group.volume_ids == {"shop/data"}
 
 
-def test_nothing_is_removed_until_every_node_is_upgraded():
-    world = FailoverWorld.running(schema=6)
-    assert world.apply(RemoveServices(**world._stamp(), project="shop", plain_volumes=True)).error
-    assert world.state.services
-
-
 async def test_command_fails_if_the_copy_does_and_can_be_repeated(autojump_clock):
     class Client(PlanningClient):
         about_volumes = property(lambda self: self)
         list = PlanningClient.services
 
-    world = FailoverWorld.running(schema=7)
+    world = FailoverWorld.running()
     take_down(world, plain_volumes=True)
     while world.group.change is None:
         assert world.plan_once()

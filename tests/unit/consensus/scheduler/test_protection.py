@@ -38,7 +38,7 @@ SOCKET = MountSpec(kind=MountKind.BIND, source="/var/run/docker.sock", target="/
 
 
 def running(*specs, **options):
-    return FailoverWorld.running(*specs, schema=5, **options)
+    return FailoverWorld.running(*specs, **options)
 
 
 def verdict(world):
@@ -88,10 +88,6 @@ def test_project_is_not_protected_without_a_quorum_to_spare():
     world.lose(world.view().standbys[0].node_name)
     world.run()
     assert verdict(world) == ("not protected", ["quorum"])
-
-
-def test_project_is_partly_protected_until_every_node_is_upgraded():
-    assert verdict(FailoverWorld.running(schema=4)) == ("partly protected", ["upgrade"])
 
 
 def test_domain_that_leads_to_one_node_is_an_exception_unless_that_is_a_shared_address():
@@ -320,3 +316,10 @@ async def test_verdict_follows_a_rival_that_takes_the_room():
         deployed(world, replace(app(volume="", failover=None, replicas=replicas), project="other", resources=large))
         (view,) = await world.verdicts.views()
         assert view.protection.label == expected
+
+
+def test_project_is_not_protected_while_an_older_state_waits_for_its_upgrade():
+    world = running()
+    assert verdict(world) == ("protected", [])
+    world.state.schema = 6
+    assert verdict(world) == ("not protected", ["upgrade"])

@@ -248,19 +248,20 @@ def test_replica_goes_where_its_volume_is_and_waits_for_that_node() -> None:
     assert "does not have the data of volume default/data" in world.plan.blocked[make_spec().id]
     order(world, RemoveNode, lost, is_forced=True)
     world.settle()
-    assert len(set(where(world))) == 2, "schema 1 gives the data up with the node"
-    assert first[1] not in where(world)
+    assert where(world) == first[:1], "the replica whose data is lost does not start empty"
 
 
 def test_services_that_share_a_volume_share_its_node_also_after_a_removal() -> None:
     world = settled(replicas=1, mounts=(MountSpec(target="/d", source="data"),))
     (home,) = where(world)
-    world.put(make_spec("api", replicas=3, mounts=(MountSpec(target="/d", source="data"),), **PROBED))
+    web = world.record().spec
+    api = make_spec("api", replicas=3, mounts=web.mounts, **PROBED)
+    world.put(web, api)
     world.settle()
     assert set(where(world, "default/api")) == {home}
     world.remove("default/web")
     world.settle()
-    world.put(make_spec("web", mounts=(MountSpec(target="/d", source="data"),), **PROBED))
+    world.put(web, api)
     world.settle()
     assert where(world) == [home]
 

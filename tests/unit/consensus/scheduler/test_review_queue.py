@@ -3,9 +3,8 @@
 import pytest
 
 from consensus.scheduler import planner
-from consensus.scheduler.placement.node_snapshot import LEGACY_NODE_REPLICAS_MAX, NODE_REPLICAS_MAX
+from consensus.scheduler.placement.node_snapshot import NODE_REPLICAS_MAX
 from consensus.scheduler.planner import AT_ONCE, Planner, make_plan
-from consensus.state.schema_gates import SchemaGate
 from consensus.state.service_table import ServiceTable
 from orca.model.spec import Resources
 from tests.support.consensus.desired_state import CountingIds, make_spec
@@ -84,11 +83,6 @@ def test_changes_to_the_nodes_before_every_plan_starve_no_service():
 
 def test_node_gets_no_more_replicas_than_gossip_can_report(reviewed):
     world = World(nodes=(make_node("a"),))
-    world.state.schema = SchemaGate.MANY_STATUSES - 1
     world.put(make_spec(replicas=NODE_REPLICAS_MAX + 1))
-    assert "400 replicas on a node (upgrade every node" in plan_to_the_end(world, reviewed).blocked["default/web"]
-    assert len(world.state.allocations) == LEGACY_NODE_REPLICAS_MAX
-
-    world.state.schema = SchemaGate.MANY_STATUSES
     assert "2500 replicas on a node (add a node)" in plan_to_the_end(world, reviewed).blocked["default/web"]
     assert len(world.state.allocations) == NODE_REPLICAS_MAX

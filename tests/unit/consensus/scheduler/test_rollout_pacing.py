@@ -18,9 +18,8 @@ PROBED = {"readiness": ProbeSpec(check=HttpCheck(path="/"))}
 class Update:
     """An update from revision 1 to 2, in which another leader makes each step."""
 
-    def __init__(self, replicas, schema=3, **fields):
+    def __init__(self, replicas, **fields):
         self.world = world = World(nodes=tuple(map(make_node, "abc")))
-        world.state.schema = schema
         world.put(make_spec(replicas=replicas, **fields))
         world.settle()
         world.put(make_spec(replicas=replicas, image="web:2", **fields))
@@ -139,8 +138,8 @@ def test_every_replica_is_awaited_on_request_or_if_a_stop_cannot_be_undone(field
     assert update.rollout.state is RolloutState.COMPLETED
 
 
-@pytest.mark.parametrize("fields", [STOP_FIRST, WITH_DATA, {"schema": 2}])
-def test_nothing_is_announced_for_a_tied_service_or_to_older_nodes(fields):
+@pytest.mark.parametrize("fields", [STOP_FIRST, WITH_DATA])
+def test_nothing_is_announced_for_a_tied_service(fields):
     assert not Update(3, **fields).rollout.upcoming
 
 

@@ -16,6 +16,7 @@ from consensus.scheduler.planner import make_plan
 from consensus.state.allocation_table import AllocationTable
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import CommitPlan
+from consensus.state.commands.base import SCHEMA
 from consensus.state.records import DrainRecord, NodeRecord
 from orca.model.allocation import DesiredStatus
 from orca.model.gpu import GpuRequest
@@ -78,7 +79,13 @@ def admit(state: ClusterState, facts: tuple[NodeFacts, ...], draw: random.Random
         drain = None if kind is NodeAvailability.ACTIVE else DrainRecord(since_ms=WallMs(1), actor="ann")
         labels = draw.choice([{}, {}, {"disk": "a"}])
         state.nodes[one.id] = NodeRecord(
-            id=one.id, name=one.name, admitted_at_ms=WallMs(1), availability=kind, drain=drain, labels=labels
+            id=one.id,
+            name=one.name,
+            admitted_at_ms=WallMs(1),
+            availability=kind,
+            drain=drain,
+            labels=labels,
+            schema=SCHEMA,
         )
 
 
@@ -161,7 +168,7 @@ def at_rest(data: st.DataObject, facts: tuple[NodeFacts, ...]) -> World:
     """Three drawn services on `facts` and one large node, as far as they fit."""
     world = World(nodes=(*facts, roomy("large", data.draw(LABELS))))
     for one in world.nodes:
-        world.state.nodes[one.id] = NodeRecord(id=one.id, name=one.name, admitted_at_ms=WallMs(1))
+        world.state.nodes[one.id] = NodeRecord(id=one.id, name=one.name, admitted_at_ms=WallMs(1), schema=SCHEMA)
     for name in ("db", "web", "api"):
         world.put(data.draw(specs(name)))
         world.settle()

@@ -74,7 +74,7 @@ def test_switch_waits_for_a_running_job_and_for_a_rollout():
     cluster = VolumeCluster.running()
     cluster.move("copying")
     assert ask(cluster, switch_delay) == ""
-    cluster.put(JOB)
+    assert not cluster.put(database(), JOB).error
     cluster.think_all()
     assert ask(cluster, describe_move) == "copying to b; waiting for job job to finish"
     cluster.settle()

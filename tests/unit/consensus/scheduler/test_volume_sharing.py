@@ -3,9 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from consensus.state.commands import AdmitNode, RaiseSchema
 from consensus.state.commands.volume_transfers import RemoveVolume
-from consensus.state.schema import schema_of
 from node.app_data.volumes.scaling_checks import review_scaling
 from node.monitoring.doctor.project_checks import volume_findings
 from orca.errors import ConflictError
@@ -36,10 +34,6 @@ def split_cluster(replicas=2):
     """Return a cluster in which a Compose service has one copy per replica, as earlier releases made them."""
     cluster = VolumeCluster.running(compose(replicas=replicas, placement=ONE_PER_NODE))
     before = [allocation.id for allocation in cluster.copies()]
-    for node in cluster.nodes:
-        cluster.do(AdmitNode, node=node.id, name=node.name, schema=4)
-    for schema in (3, 4):
-        cluster.order(RaiseSchema, to=schema)
     cluster.deploy(compose(replicas=replicas))
     assert [allocation.id for allocation in cluster.copies()] == before
     return cluster
@@ -56,9 +50,8 @@ def test_replicas_of_a_compose_file_run_on_the_node_with_the_volume(tmp_path, se
     assert cluster.where() == [A] * 4
 
 
-@pytest.mark.parametrize("upgraded", [False, True])
-def test_service_without_compose_settings_grows_on_its_volume(upgraded):
-    cluster = VolumeCluster.running(upgraded=upgraded)
+def test_service_without_compose_settings_grows_on_its_volume():
+    cluster = VolumeCluster.running()
     scale(cluster, 2)
     assert cluster.where() == [A, A]
 
@@ -152,7 +145,3 @@ def test_removing_a_lost_copy_lets_its_replica_join_the_other():
     assert "no other node" in cluster.refusal(RemoveVolume, volume=DATA, removal="r", copy_on=A)
     cluster.order(RemoveVolume, volume=DATA, removal="r", copy_on=B)
     assert cluster.where() == [A, A]
-
-
-def test_removing_a_copy_needs_every_node_to_be_upgraded():
-    assert schema_of(RemoveVolume(request_id="q", at_ms=0, actor="a", volume=DATA, removal="r", copy_on=B)) == 4

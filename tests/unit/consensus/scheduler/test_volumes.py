@@ -123,7 +123,6 @@ def test_schema_1_records_nothing_new_and_the_upgrade_pins_running_binds():
     cluster = Cluster.running(stateful("bind"), upgraded=False)
     before = cluster.copies()
     assert cluster.state.volumes == {}
-    assert cluster.put(make_spec("nfs", mounts=(bind("/mnt", shared=True),))).error == "not_available"
     cluster.upgrade()
     assert cluster.copies() == before
     cluster.remove_node(before[0].node)

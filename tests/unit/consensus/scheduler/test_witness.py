@@ -5,9 +5,8 @@ from types import SimpleNamespace
 import pytest
 from msgspec.structs import replace
 
-from consensus.state.commands import AdmitNode, CordonNode, DrainNode, RemoveNode
+from consensus.state.commands import CordonNode, DrainNode, RemoveNode
 from consensus.state.commands.base import SCHEMA
-from consensus.state.schema import schema_of
 from consensus.state.witnesses import relies_on_witness
 from node.app_data.backups.repository.runner import RepositoryRunner
 from node.cluster.replication.blob_holders import ranked_holders
@@ -166,7 +165,7 @@ def test_writes_go_on_while_a_third_server_gets_its_first_copy():
 
 @pytest.mark.parametrize("name", "ac")
 def test_owner_or_standby_becomes_a_witness_only_after_a_drain(name):
-    world = FailoverWorld.running(schema=SCHEMA)
+    world = FailoverWorld.running()
     assert f"orca drain {name}" in world.set_witness(name)
 
     world.order(DrainNode, node=f"n-{name}")
@@ -181,7 +180,7 @@ def test_owner_or_standby_becomes_a_witness_only_after_a_drain(name):
 
 
 def test_node_with_the_only_copy_of_a_stopped_service_does_not_become_a_witness():
-    world = FailoverWorld.running(app(failover=None), schema=SCHEMA)
+    world = FailoverWorld.running(app(failover=None))
     world.put(app(failover=None, replicas=0))
     world.run()
 
@@ -189,7 +188,7 @@ def test_node_with_the_only_copy_of_a_stopped_service_does_not_become_a_witness(
 
 
 def test_worker_with_data_is_told_to_drain_before_it_is_removed():
-    world = FailoverWorld.running(app(failover=None), schema=SCHEMA)
+    world = FailoverWorld.running(app(failover=None))
     for node in ("n-a", "n-b"):
         world.state.nodes[node] = replace(world.state.nodes[node], role=NodeRole.WORKER)
 
@@ -202,11 +201,6 @@ def test_one_server_is_told_what_to_use_instead():
     world.set_witness("w")
 
     assert "history: true" in world.put(app()).message
-
-
-def test_earlier_releases_never_see_a_role():
-    assert schema_of(AdmitNode(node="n-a", name="a", at_ms=1)) == 1
-    assert schema_of(AdmitNode(node="n-a", name="a", at_ms=1, is_witness=False)) == 6
 
 
 @pytest.mark.parametrize("is_strict", [False, True])

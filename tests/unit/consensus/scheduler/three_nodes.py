@@ -2,8 +2,6 @@
 
 from msgspec.structs import replace
 
-from consensus.state.commands import AdmitNode, RaiseSchema
-from consensus.state.commands.base import SCHEMA
 from orca.model.allocation import DesiredStatus
 from orca.model.connectivity import following, with_network
 from orca.model.network_options import NetworkAttachment
@@ -42,11 +40,9 @@ GROUPS = {
 
 
 class ThreeNodes(Cluster):
-    def upgrade(self):
-        for node in self.nodes:
-            self.apply(AdmitNode(node=node.id, name=node.name, at_ms=self.at_ms, schema=SCHEMA))
-            self.stable_since[node.id] = 0
-        self.order(RaiseSchema, to=SCHEMA)
+    def __post_init__(self):
+        super().__post_init__()
+        self.stable_since.update({node.id: 0 for node in self.nodes})
 
     def deploy(self, *specs, **fields):
         outcome = self.put(*specs, **fields)

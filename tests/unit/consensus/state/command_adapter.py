@@ -8,6 +8,7 @@ from consensus.state.commands import (
     CommitPlan,
     ExpireLeases,
     LeaseRef,
+    PinImage,
     PutAuthority,
     PutDataKey,
     PutIngressAuthority,
@@ -31,9 +32,10 @@ from consensus.state.commands.volume_transfers import (
     SetStandby,
     SwitchOwner,
 )
-from consensus.state.handlers.image_pins import check_keeps_homes
+from consensus.state.schema_gates import SchemaGate
 from consensus.state.volume_groups import owners
-from orca.errors import NotAvailableError
+from consensus.state.volume_queries import has_home_elsewhere
+from orca.model.allocation import DesiredStatus
 
 
 def on_present_state(command: Command, state: ClusterState, index: int) -> Command:
@@ -73,10 +75,11 @@ def on_present_state(command: Command, state: ClusterState, index: int) -> Comma
 
 
 def _without_harmful_pin(command: Command, state: ClusterState) -> Command:
-    """No node proposes such a pin. `test_volume_homes` shows what schema 2 would do with it."""
-    try:
-        check_keeps_homes(state, command)
-    except NotAvailableError:
+    """No release has proposed such a pin. `test_volume_homes` shows what schema 2 would do with it."""
+    if not isinstance(command, PinImage) or state.schema >= SchemaGate.VOLUME_IDENTITY:
+        return command
+    running = (one for one in state.allocations_of(command.service) if one.desired is DesiredStatus.RUNNING)
+    if any(has_home_elsewhere(state, one, state.spec_of(one)) for one in running):
         return msgspec.structs.replace(command, service="default/absent")
     return command
 

@@ -5,9 +5,10 @@ from typing import Any
 import msgspec
 import pytest
 
-from consensus.state.apply import REVISIONS_KEPT, apply
+from consensus.state.apply import apply
 from consensus.state.cluster import REQUESTS_KEPT, TRIM_BATCH
 from consensus.state.commands import AdmitNode, CommitPlan, RolloutUpdate, StopService
+from consensus.state.handlers.revisions import REVISIONS_KEPT
 from orca.model.allocation import Allocation, DesiredStatus
 from orca.model.core_api_view import ChangeAction, RolloutState
 from orca.model.ids import AllocationId, LogIndex, NodeId, RequestId, ServiceId, SpecRevision, StateRevision

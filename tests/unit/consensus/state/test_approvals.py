@@ -22,8 +22,8 @@ SPEC = make_spec(ingress=IngressSpec(rules=RULES))
 
 def make_cluster(schema, *, has_limited_token=True):
     cluster = Cluster()
-    admit(cluster, schema=3)
-    done(cluster, RaiseSchema, to=schema)
+    admit(cluster)
+    cluster.state.schema = schema
     for name, projects in (("ops", ()), ("ci", ("default",)))[: 1 + has_limited_token]:
         fields = {"name": name, "projects": projects, "role": ApiRole.DEPLOYER}
         done(cluster, CreateApiToken, token=name, secret_hash=digest(name), **fields)

@@ -3,7 +3,6 @@
 from consensus.state.commands import AdmitNode, ClaimBackup, PlanBackups, RemoveNode, SettleBackup
 from consensus.state.handlers.backups import CLAIM_MS, MADE_KEPT
 from consensus.state.records import BackupsRecord
-from consensus.state.schema_gates import SchemaGate
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
 from node.app_data.backups.job_catalog import file_jobs
 from node.app_data.backups.schedule import is_due
@@ -21,7 +20,7 @@ class Saving(Cluster):
     def __init__(self) -> None:
         super().__init__()
         for node in (N1, N2):
-            self.apply(AdmitNode(node=node, name=node, at_ms=WallMs(1), schema=SchemaGate.FUTURE_TIMES))
+            self.apply(AdmitNode(node=node, name=node, at_ms=WallMs(1)))
             assert self.plan(24, node) == ""
 
     @property
@@ -128,7 +127,6 @@ def test_only_recent_backups_are_recorded() -> None:
 
 def test_backup_from_a_clock_that_was_ahead_does_not_postpone_the_next() -> None:
     cluster = Saving()
-    cluster.state.schema = SchemaGate.FUTURE_TIMES
     for jump_ms in (1000 * HOUR_MS, -999 * HOUR_MS):
         cluster.at_ms += jump_ms
         assert is_due(file_jobs(cluster.state)[0], cluster.at_ms)

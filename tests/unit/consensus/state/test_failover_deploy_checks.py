@@ -12,8 +12,7 @@ from node.services.request_to_command import review_writers
 from orca.model.core_api_view import DeployRequest
 from orca.model.failover import FailoverSpec
 from orca.model.postgres import PostgresSpec, Priority
-from orca.model.route_rules import RouteRules
-from orca.model.spec import MountSpec, RouteSpec
+from orca.model.spec import MountSpec
 from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.scheduler.failover_world import FailoverWorld, app
 from tests.support.consensus.state.command_builders import done, refused
@@ -90,27 +89,8 @@ def test_automatic_rollback_keeps_failover():
     assert project.record().spec == make_spec(failover=STRICT)
 
 
-@pytest.mark.parametrize(
-    ("key", "fields"),
-    [("failover", {"failover": STRICT}), ("hold", {"routes": (RouteSpec(rules=RouteRules(hold=())),)})],
-)
-def test_cluster_of_an_earlier_schema_names_the_setting(key, fields):
-    state = replace(Project.running(make_spec()).state, schema=3)
-    conflict, _ = review_writers(state, state, DeployRequest(specs=(make_spec(**fields),)))
-    assert conflict.startswith(f"`{key}` works only once every node is upgraded")
-
-
-def test_snapshot_interval_waits_for_schema_5_and_names_its_key():
-    world = FailoverWorld.running(schema=4)
-    rare = app(failover=FailoverSpec(snapshot_every_s=60))
-
-    conflict, _ = review_writers(world.state, world.state, DeployRequest(specs=(app("other", volume=""), rare)))
-    assert conflict.startswith("`failover.snapshot_every` works only once every node is upgraded; update a")
-    assert world.put(rare).error
-
-
 def test_new_snapshot_interval_reaches_the_group_and_replaces_no_replica():
-    world = FailoverWorld.running(schema=5)
+    world = FailoverWorld.running()
     replicas = set(world.state.allocations)
 
     assert not world.put(app(failover=FailoverSpec(snapshot_every_s=60))).error

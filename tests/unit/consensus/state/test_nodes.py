@@ -62,7 +62,7 @@ def run_replica(cluster: Cluster) -> AllocationId:
 
 def test_identical_node_registration_changes_nothing() -> None:
     cluster = Cluster()
-    admit(cluster, key="k", addresses=NodeAddresses(mesh="a:1"), schema=1, release="1.0")
+    admit(cluster, key="k", addresses=NodeAddresses(mesh="a:1"), release="1.0")
     before = cluster.image()
     admit(cluster)
     assert cluster.image() == before, "what it does not say stays"

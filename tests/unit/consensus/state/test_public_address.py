@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from consensus.state.commands import PutDataKey, RaiseSchema, ShareDomain
+from consensus.state.commands import PutDataKey, ShareDomain
 from consensus.state.commands.public_address import AdoptDomain, PutFloatingIp, PutZone, RemoveZone, ReportZone
 from consensus.state.managed_domains import challenge_zone, routed_domains
 from consensus.state.public_address_records import DomainStatus
@@ -42,10 +42,8 @@ def approved(cluster):
 def cluster():
     made = Cluster()
     for node in ("n-1", "n-2"):
-        admit(made, node, schema=3)
+        admit(made, node)
     done(made, PutDataKey, version=1, wrapped={"n-1": b"w"})
-    refused(made, "not_available", PutZone, **ZONE)
-    done(made, RaiseSchema, to=3)
     done(made, PutZone, **ZONE)
     made.put(routing("WWW.z.test", "notz.test"))
     return made

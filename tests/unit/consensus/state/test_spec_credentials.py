@@ -21,7 +21,6 @@ def world():
     made = World()
     made.put(PLAIN)
     made.think_all()
-    made.state.schema = 4
     return made
 
 
@@ -51,13 +50,8 @@ def test_revision_of_a_recreated_service_is_not_overwritten(world):
     assert world.record().spec == PLAIN
 
 
-def test_nothing_is_encrypted_while_a_node_could_not_decrypt_it(world):
-    world.state.schema = 3
-    assert encrypt(world).error == "not_available"
-
-
 def test_credential_key_is_never_replaced(world):
-    world.apply(AdmitNode(node="n-9", name="nine", at_ms=1, schema=4))
+    world.apply(AdmitNode(node="n-9", name="nine", at_ms=1))
     world.state.data_keys[1] = DataKeyRecord(version=1, created_at_ms=0, wrapped={"n-9": b"key"})
     for content in (b"a", b"b"):
         assert not world.apply(AddCredentialKey(at_ms=1, version=1, ciphertext=content * 60)).error

@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from consensus.state.approvals import is_unlimited
-from consensus.state.commands import CreateApiToken, CreateWebhook, PutDataKey, RaiseSchema, RevokeApiToken
+from consensus.state.commands import CreateApiToken, CreateWebhook, PutDataKey, RevokeApiToken
 from consensus.state.commands.sso import PutSso, PutSsoRule, RemoveSso, RemoveSsoRule, RevokeSsoUser, SignIn
 from consensus.state.handlers import sso, tokens
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
@@ -47,13 +47,9 @@ def sign_in(cluster, user, *groups):
 @pytest.fixture
 def cluster():
     made = Cluster()
-    admit(made, "n-1", schema=5)
+    admit(made, "n-1")
+    made.state.schema = 5
     done(made, PutDataKey, version=1, wrapped={"n-1": b"w"})
-    done(made, RaiseSchema, to=4)
-    refused(made, "not_available", PutSso, **PROVIDER)
-    refused(made, "not_available", PutSsoRule, rule=rule("ops", "admin"))
-
-    done(made, RaiseSchema, to=5)
     done(made, PutSso, **PROVIDER)
     for words in ("ops admin", "staff viewer", "shop deployer shop", "blog deployer blog", "bank viewer bank"):
         done(made, PutSsoRule, rule=rule(*words.split()))

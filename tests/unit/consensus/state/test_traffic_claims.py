@@ -5,12 +5,12 @@ import pytest
 from consensus.state.commands import (
     CommitPlan,
     CreateApiToken,
-    RaiseSchema,
     RollbackService,
     RolloutUpdate,
     ShareDomain,
     UnshareDomain,
 )
+from consensus.state.commands.base import SCHEMA
 from consensus.state.domain_overlaps import overlap_warnings
 from consensus.state.records import WebhookRecord
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
@@ -29,10 +29,10 @@ BLOG, SHOP = "token:blog", "token:shop"
 PASSTHROUGH = IngressSpec(passes_tls=True)
 
 
-def make_cluster(schema=3):
+def make_cluster(schema=SCHEMA):
     cluster = Cluster()
-    admit(cluster, name="n1.nodes.example", schema=schema)
-    done(cluster, RaiseSchema, to=schema)
+    admit(cluster, name="n1.nodes.example")
+    cluster.state.schema = schema
     for name, projects in (("blog", ("blog",)), ("shop", ("shop",)), ("both", ("blog", "shop")), ("ops", ())):
         fields = {"token": name, "name": name, "secret_hash": digest(name), "projects": projects}
         done(cluster, CreateApiToken, role=ApiRole.DEPLOYER, **fields)
@@ -137,7 +137,6 @@ def test_log_entries_of_earlier_schemas_apply_as_before():
     allowed(cluster, site("shop", "shop.test"))
     assert claim_conflict(cluster.state, [site("blog", "*.test")], ("blog",))
     allowed(cluster, site("blog", "*.test"), BLOG)
-    refused(cluster, "not_available", ShareDomain, pattern="shop.test", projects=("blog",))
 
 
 def test_limits_of_each_kind_of_actor(cluster):

@@ -2,13 +2,13 @@
 
 import pytest
 
-from consensus.state.commands import RaiseSchema, SetTunnel
+from consensus.state.commands import SetTunnel
 from consensus.state.records import TunnelEndpoint
 from orca.model.ids import NodeId
 from orca.model.node import Transport
 from orca.model.units import WallMs
 from tests.support.consensus.desired_state import Cluster
-from tests.support.consensus.state.command_builders import admit, done
+from tests.support.consensus.state.command_builders import admit
 
 KEY = "A" * 43 + "="
 
@@ -26,14 +26,13 @@ def publish(cluster, node, tunnel):
 def cluster():
     made = Cluster()
     for node in ("n-1", "n-2"):
-        admit(made, node, schema=2)
-    done(made, RaiseSchema, to=2)
+        admit(made, node)
     return made
 
 
 def test_endpoint_survives_a_restart_until_it_is_withdrawn(cluster):
     assert not publish(cluster, "n-1", endpoint())
-    assert admit(cluster, "n-1", schema=2).tunnel == endpoint()
+    assert admit(cluster, "n-1").tunnel == endpoint()
     assert not publish(cluster, "n-1", None)
     assert cluster.state.nodes["n-1"].tunnel is None
 

@@ -1,14 +1,11 @@
 """A volume's home changes only with its data, and its files stay while any service uses them."""
 
-from contextlib import nullcontext
-
 import pytest
 from msgspec.structs import replace
 
 from consensus.scheduler.moves.volume_drain import next_drain_move
 from consensus.state.commands import (
     AcceptEmptyVolumes,
-    AdmitNode,
     CommitPlan,
     ConfirmVolume,
     PinImage,
@@ -17,23 +14,17 @@ from consensus.state.commands import (
     Reservation,
     ReserveVolumes,
 )
+from consensus.state.commands.base import SCHEMA
 from consensus.state.commands.volume_transfers import BeginSwitch, FinishMove, MoveVolume, RemoveVolume
-from consensus.state.handlers.image_pins import check_keeps_homes
 from node.app_data.volumes.volume_views import volume_views
-from orca.errors import NotAvailableError
 from orca.model.image_pin import ImagePin
 from tests.unit.consensus.volume_cluster import DATA, A, B, C, VolumeCluster, database
-
-
-def raise_schema(cluster):
-    for node in cluster.nodes:
-        cluster.apply(AdmitNode(node=node.id, name=node.name, at_ms=cluster.at_ms, schema=3))
-    cluster.do(RaiseSchema, to=3)
 
 
 def left_behind():
     """Return a cluster on schema 2 whose volume has moved to B, while an allocation on A is still wanted."""
     cluster = VolumeCluster.running()
+    cluster.state.schema = 2
     cluster.move("switching")
     cluster.switch()
     assert (cluster.owners(), cluster.where()) == ([B], [A])
@@ -47,18 +38,15 @@ def pin(cluster):
 
 def test_neither_a_schema_upgrade_nor_a_pin_nor_a_plan_returns_a_volume_to_its_former_owner():
     cluster = left_behind()
-    raise_schema(cluster)
+    cluster.do(RaiseSchema, to=SCHEMA)
     assert not cluster.apply(pin(cluster)).error
     elsewhere = replace(cluster.copies()[0], id="new", node=C)
     assert "away from its data" in cluster.refusal(CommitPlan, base=cluster.state.revision, placements=(elsewhere,))
     assert cluster.owners() == [B]
 
 
-@pytest.mark.parametrize("has_moved", [True, False])
-def test_schema_2_applies_a_pin_like_older_nodes_so_a_harmful_one_is_not_proposed(has_moved):
-    cluster = left_behind() if has_moved else VolumeCluster.running()
-    with pytest.raises(NotAvailableError) if has_moved else nullcontext():
-        check_keeps_homes(cluster.state, pin(cluster))
+def test_pin_in_a_log_of_schema_2_still_returns_the_volume_as_it_did_then():
+    cluster = left_behind()
     cluster.apply(pin(cluster))
     assert cluster.owners() == [A]
 
@@ -66,7 +54,6 @@ def test_schema_2_applies_a_pin_like_older_nodes_so_a_harmful_one_is_not_propose
 @pytest.mark.parametrize("has_standby", [True, False])
 def test_removed_service_keeps_its_fingerprint_only_to_protect_a_standby(has_standby):
     cluster = VolumeCluster.running()
-    raise_schema(cluster)
     cluster.do(ConfirmVolume, volume=DATA, node=A, fingerprint="f")
     if has_standby:
         cluster.set_standby()
@@ -76,7 +63,6 @@ def test_removed_service_keeps_its_fingerprint_only_to_protect_a_standby(has_sta
 
 def test_source_keeps_its_data_if_the_target_starts_empty_after_losing_the_copy():
     cluster = VolumeCluster.running()
-    raise_schema(cluster)
     cluster.move("starting")
     cluster.settle()
     cluster.do(ReportMissingVolume, volume=DATA, allocation=cluster.copies()[0].id)
@@ -97,7 +83,6 @@ def link(cluster):
 
 def test_volume_that_a_renamed_project_uses_is_not_an_orphan_and_is_neither_removed_nor_moved():
     cluster = VolumeCluster.running()
-    raise_schema(cluster)
     link(cluster)
     assert not next(volume_views(cluster.situation(), {}, DATA)).is_orphan
     assert "in use by shop/web" in cluster.refusal(RemoveVolume, volume=DATA, removal="r")
@@ -107,7 +92,6 @@ def test_volume_that_a_renamed_project_uses_is_not_an_orphan_and_is_neither_remo
 
 def test_move_does_not_switch_a_volume_that_was_linked_while_it_copied():
     cluster = VolumeCluster.running()
-    raise_schema(cluster)
     cluster.move("copying")
     link(cluster)
     assert "in use by shop/web" in cluster.refusal(BeginSwitch, move="m1")

@@ -6,17 +6,10 @@ from consensus.state.commands import CommitPlan, DrainNode, RemoveNode, Reservat
 from consensus.state.commands.volume_transfers import (
     BeginSwitch,
     CancelMove,
-    ExtendStandby,
     FailMove,
     FinishMove,
     MoveVolume,
-    PromoteStandby,
-    RemoveStandby,
-    RemoveVolume,
-    ReportCleanup,
     ReportMoveProgress,
-    ReportRefresh,
-    SetStandby,
     SwitchOwner,
 )
 from consensus.state.commands.volumes import RecordVolumeBackup
@@ -187,27 +180,6 @@ def test_source_sets_its_data_aside_if_the_target_is_removed_before_it_was_delet
     cluster.move("done")
     cluster.do(RemoveNode, node=B, is_forced=True)
     assert cluster.leftovers() == [("set-aside", A)]
-
-
-@pytest.mark.parametrize(
-    ("kind", "fields"),
-    [
-        *((kind, {"move": "m1", **fields}) for kind, (fields, _) in REPORTS.items()),
-        (MoveVolume, {"volume": DATA, "move": "m1", "source": A, "target": B}),
-        (SetStandby, {"volume": DATA, "standby": "s", "source": A, "target": B, "interval_ms": 1, "pause_max_ms": 1}),
-        (RemoveStandby, {"volume": DATA, "standby": "s"}),
-        (PromoteStandby, {"volume": DATA, "standby": "s", "move": "m1"}),
-        (ExtendStandby, {"standby": "s"}),
-        (ReportRefresh, {"standby": "s", "request": 1}),
-        (RemoveVolume, {"volume": DATA, "removal": "r"}),
-        (ReportCleanup, {"leftover": "x"}),
-        (RecordVolumeBackup, {"volume": DATA}),
-        (DrainNode, {"node": A, "with_volumes": True}),
-    ],
-)
-def test_schema_1_rejects_every_new_command(kind, fields):
-    cluster = VolumeCluster.running(upgraded=False)
-    assert cluster.refusal(kind, **fields).startswith("not_available: this needs schema 2")
 
 
 @pytest.mark.parametrize("phase", PHASES)

@@ -16,7 +16,6 @@ from consensus.state.commands.volume_transfers import (
 from consensus.state.transfer_queries import stale_at_ms
 from consensus.state.volume_queries import must_have_files
 from orca.model.spec import PlacementSpec
-from tests.unit.consensus.state.test_volume_homes import raise_schema
 from tests.unit.consensus.volume_cluster import DATA, WAL, A, B, C, D, VolumeCluster, database
 
 SET = {"volume": DATA, "standby": "s2", "source": A, "target": B, "interval_ms": 5_000, "pause_max_ms": 100}
@@ -38,7 +37,7 @@ def with_merged_groups(second_target):
     cluster = VolumeCluster.running(database(), database("wal", name="other", placement=PlacementSpec(node="a")))
     cluster.set_standby()
     cluster.set_standby(name="s2", volume=WAL, target=second_target)
-    cluster.deploy(database("data", "wal"))
+    cluster.deploy(database("data", "wal"), cluster.record("default/other").spec)
     return cluster
 
 
@@ -195,7 +194,6 @@ def test_standby_follows_a_restore_but_not_to_its_own_node():
 
 def test_main_volume_must_have_files_until_a_refresh_or_the_user_says_otherwise():
     cluster = with_standby(database("data", "wal"))
-    raise_schema(cluster)
 
     def guarded():
         return [one for one in (DATA, WAL) if must_have_files(cluster.state, one, A)]

@@ -18,6 +18,7 @@ from consensus.state.commands import (
     RedeemJoinToken,
     RevokeApiToken,
 )
+from consensus.state.commands.base import SCHEMA
 from consensus.state.commands.credentials import EnableWebhook
 from consensus.state.commands.sso import PutSso, PutSsoRule, RemoveSso, RemoveSsoRule, RevokeSsoUser
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
@@ -46,11 +47,11 @@ TOKEN = {"secret_hash": bytes(32), "role": ApiRole.ADMIN}
 class Site(Cluster):
     """A cluster whose group `ops` are admins. It is also the log, reader and vault of `sso`."""
 
-    def __init__(self, schema=6):
+    def __init__(self, schema=SCHEMA):
         super().__init__()
-        admit(self, "n-1", schema=6)
+        admit(self, "n-1")
         done(self, PutDataKey, version=1, wrapped={"n-1": b"w"})
-        done(self, RaiseSchema, to=schema)
+        self.state.schema = schema
         done(self, PutSso, **PROVIDER)
         done(self, PutSsoRule, rule=rule("ops", "admin"))
 
@@ -153,7 +154,7 @@ async def test_all_that_goes_back_to_a_former_user_can_be_ended(kind, fields):
     site.add_token("second", "token:first")
     site.add_webhook("hook", "token:second")
     make_join_token(site, "t1", actor="token:second", uses=2)
-    done(site, RedeemJoinToken, **redemption("laptop", schema=6))
+    done(site, RedeemJoinToken, **redemption("laptop"))
 
     reply = await site.sso.change(kind(**site.new_stamp(), **fields))
     assert names(reply.remaining) == ["first", "hook", "laptop", "second", "t1"]

@@ -7,7 +7,6 @@ from node.services.views import service_view
 from orca.model.allocation import Phase
 from orca.model.spec import DependencyCondition, DependencySpec, MountKind, MountSpec, PortSpec, RestartSpec
 from tests.support.consensus.desired_state import make_spec
-from tests.unit.consensus.state.test_volume_homes import raise_schema
 from tests.unit.consensus.volume_cluster import VolumeCluster
 
 DATA = {"mounts": (MountSpec(kind=MountKind.VOLUME, source="data", target="/data"),)}
@@ -17,7 +16,6 @@ AWAITS = {"depends_on": (DependencySpec(service="web", condition=DependencyCondi
 
 def exited(own, sibling, ran_s):
     cluster = VolumeCluster.running(make_spec(restart=RestartSpec(may_finish=True), **own))
-    raise_schema(cluster)
     assert not cluster.put(make_spec("app", **sibling)).error
 
     cluster.at_ms += ran_s * 1000

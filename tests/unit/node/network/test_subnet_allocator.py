@@ -7,7 +7,8 @@ import pytest
 
 from consensus.state.apply import apply
 from consensus.state.cluster import ClusterState
-from consensus.state.commands import AdmitNode, RaiseSchema, RemoveNode
+from consensus.state.commands import AdmitNode, RemoveNode
+from consensus.state.commands.base import SCHEMA
 from node.core.clock_and_ids import SystemClock, SystemIds
 from node.core.proposer import Proposer
 from node.network import subnet_allocator
@@ -25,8 +26,8 @@ def routes(monkeypatch):
     return found
 
 
-async def allocators(whole, schemas=(3, 3), silent=()):
-    state, indexes = ClusterState(), iter(range(1, 10_000))
+async def allocators(whole, count=2, silent=()):
+    state, indexes = ClusterState(schema=SCHEMA), iter(range(1, 10_000))
 
     async def propose(command):
         return apply(state, next(indexes), command)
@@ -34,9 +35,8 @@ async def allocators(whole, schemas=(3, 3), silent=()):
     async def drop_stale_routes():
         return list(silent)
 
-    for number, schema in enumerate(schemas):
-        await propose(AdmitNode(node=f"n-{number}", name=f"n{number}", schema=schema, at_ms=1))
-    await propose(RaiseSchema(to=3, at_ms=1, request_id="raise", actor="leader"))
+    for number in range(count):
+        await propose(AdmitNode(node=f"n-{number}", name=f"n{number}", schema=SCHEMA, at_ms=1))
     proposer = Proposer(SimpleNamespace(state=state, propose=propose), SystemClock(), SystemIds())
     return [SubnetAllocator(node, IPv4Network(whole), proposer, drop_stale_routes) for node in state.nodes]
 
@@ -62,7 +62,7 @@ async def test_exhausted_range_leaves_the_choice_to_docker_and_names_the_setting
 
 async def test_subnet_of_a_removed_node_is_claimed_last_and_only_once_no_node_routes_it(routes):
     silent = ["n9"]
-    removed, second, third = await allocators("10.48.0.0/19", schemas=(3, 3, 3), silent=silent)
+    removed, second, third = await allocators("10.48.0.0/19", count=3, silent=silent)
     proposer = removed._proposer
     assert await removed.ensure_subnet()
     retired = proposer.state.nodes["n-0"].subnets

@@ -6,7 +6,8 @@ import pytest
 import trio
 from msgspec.structs import replace
 
-from consensus.state.commands import AdmitNode, CreateApiToken, RaiseSchema, SetQuota
+from consensus.state.commands import CreateApiToken, RaiseSchema, SetQuota
+from consensus.state.commands.base import SCHEMA
 from consensus.state.commands.previews import PreviewEntry
 from consensus.state.commands.restores import RestoreProject
 from consensus.state.commands.services_and_plans import RemoveServices
@@ -112,12 +113,8 @@ def test_upgrade_adds_no_present_former_or_promised_project_to_a_limit():
         assert not world.deploy(name).error
     world.order(RemoveServices, project="shop--former")
     assert not world.grant("other", "shop--promised", "pr-*").error
-    with pytest.raises(ForbiddenError, match="every node is upgraded"):
-        world.team.check_deploy("shop--new", "shop")
 
-    for node in world.nodes:
-        world.apply(AdmitNode(node=node.id, name=node.name, at_ms=world.at_ms, schema=SchemaGate.TEAM_PREVIEWS))
-    world.order(RaiseSchema, to=SchemaGate.TEAM_PREVIEWS)
+    world.order(RaiseSchema, to=SCHEMA)
     labels = ("present", "former", "promised", "new")
     assert [label for label in labels if world.team.can_access(f"shop--{label}")] == ["new"]
 

@@ -141,7 +141,6 @@ class Member:
                 key=key_fingerprint(self.keys.tls_key),
                 wrap_key=self.keys.wrap_public,
                 certificate=certificate_record(self.certificate, self.authority.fingerprint),
-                schema=1,
             ),
             PutDataKey(request_id=RequestId("data"), at_ms=at, actor="f", version=1, wrapped={self.keys.node: wrapped}),
             self.data_keys.put_authority(

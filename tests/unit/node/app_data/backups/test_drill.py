@@ -52,13 +52,6 @@ UNCONFINED = [
 ]
 
 
-def upgraded():
-    member = with_secret()
-    node = member.state.nodes[member.keys.node]
-    member.state.nodes[node.id], member.state.schema = replace(node, schema=3), 3
-    return member
-
-
 def drill_of(member):
     life = restore_state(backed_up(member), KEYS, "new", at_ms=LATER, rng=random.Random(1), is_drill=True)
     return decode_snapshot(encode_snapshot(life.state)), life.index + 1
@@ -69,7 +62,7 @@ def put(spec):
 
 
 def test_drill_has_no_zone_floating_ip_or_channel_and_gets_none():
-    member = upgraded()
+    member = with_secret()
     for command in OUTSIDE:
         assert not member.state_machine.apply(command).error
     state, index = drill_of(member)
@@ -102,7 +95,7 @@ def test_restored_and_deployed_services_are_isolated():
 
 @pytest.mark.parametrize("spec", UNCONFINED)
 def test_service_that_cannot_be_isolated_is_stopped_reported_and_not_deployed(spec):
-    member = upgraded()
+    member = with_secret()
     member.state_machine.put(spec)
     state, index = drill_of(member)
     assert "cannot isolate web" in apply(state, index, put(spec)).message

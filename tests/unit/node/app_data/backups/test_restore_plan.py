@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from consensus.postgres.group import PostgresGroup
 from consensus.scheduler.placement.node_snapshot import snapshot_node
 from consensus.state.backup_queries import item_name
-from consensus.state.commands import AdmitNode, ConfirmVolume, RaiseSchema, RemoveNode
+from consensus.state.commands import AdmitNode, ConfirmVolume, RemoveNode
 from consensus.state.commands.backups import (
     ClaimRepository,
     RecordRestoreProgress,
@@ -45,8 +45,7 @@ STAMP = {"at_ms": 1, "actor": "ann"}
 def running(*specs):
     world = World(nodes=[make_node("a"), make_node("b")])
     for node in world.nodes:
-        world.apply(AdmitNode(node=node.id, name=node.name, schema=3, at_ms=1))
-    assert not world.apply(RaiseSchema(to=3, request_id="schema", **STAMP)).error
+        world.apply(AdmitNode(node=node.id, name=node.name, at_ms=1))
     world.put(*specs)
     world.settle()
     for one in list(world.state.allocations.values()):
@@ -134,7 +133,7 @@ def test_each_replica_gets_its_own_data_on_a_node_of_its_own():
     by_slot = [next(item for item in items if item.source == one.node) for one in world.copies()]
     assert [one.snapshot for one in by_slot] == ["", "snapshot 2"]
     assert not any(is_wanted(world.state, one) for one in items)
-    world.apply(AdmitNode(node="n-new", name="new", schema=3, at_ms=1))
+    world.apply(AdmitNode(node="n-new", name="new", at_ms=1))
     for node in world.nodes:
         world.apply(RemoveNode(node=node.id, is_forced=True, request_id=node.id, **STAMP))
     assert all(is_wanted(world.state, one) for one in items)

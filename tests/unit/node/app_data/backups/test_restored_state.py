@@ -4,7 +4,17 @@ import random
 
 import pytest
 
-from consensus.state.commands import CommitPlan, EncryptedEntry, LabelNode, PutSecrets, RolloutUpdate
+from consensus.state.commands import (
+    CommitPlan,
+    CreateApiToken,
+    EncryptedEntry,
+    LabelNode,
+    PutSecrets,
+    RaiseSchema,
+    RolloutUpdate,
+)
+from consensus.state.commands.base import SCHEMA
+from consensus.state.preview_names import is_within
 from consensus.state.snapshot import encode_snapshot
 from node.app_data.backups.archive_contents import PreparedBackup, SnapshotInfo, describe
 from node.app_data.backups.restored_state import RestoredCluster, restore_state
@@ -17,9 +27,11 @@ from orca.model.allocation import Allocation
 from orca.model.core_api_view import RolloutState
 from orca.model.ids import AllocationId, LogIndex, NodeId, RequestId, SecretId, ServiceId
 from orca.model.job_derivation import ONE_OFF
+from orca.model.roles_and_ca_states import ApiRole
 from orca.model.spec import RestartPolicy, RestartSpec
 from orca.model.units import WallMs
 from tests.support.consensus.desired_state import make_spec
+from tests.support.consensus.state.command_builders import digest, done
 from tests.support.node.cluster.pki.cluster import CLUSTER, HOUR_MS, NOW_MS, Member
 
 DB = SecretId("default/db")
@@ -118,6 +130,26 @@ def test_restore_reschedules_replicas_skips_finished_jobs_and_resets_deadlines()
         "run-1": True,
     }
     assert state.services[ServiceId("default/web")].rollout.deadline_at_ms > LATER
+
+
+def test_backup_of_an_older_schema_is_migrated_as_an_upgrade_would() -> None:
+    member = with_secret()
+    cluster = member.state_machine
+    cluster.state.schema = 5
+    cluster.put(make_spec(project="shop--payroll"))
+    token = {"token": "t1", "name": "ci", "secret_hash": digest("ci"), "role": ApiRole.ADMIN}
+    done(cluster, CreateApiToken, actor="sso:former@example.com", **token)
+
+    restored = renewed(member).state
+    cluster.at_ms = LATER
+    done(cluster, RaiseSchema, to=SCHEMA)
+
+    for state in (restored, cluster.state):
+        assert state.schema == SCHEMA
+        assert not is_within(state, ["shop"], "shop--payroll"), "a limit on `shop` must not gain this project"
+        assert is_within(state, ["shop"], "shop--staging")
+        assert state.api_tokens["t1"].owner == "former@example.com"
+        assert list(state.former_sso_users) == ["former@example.com"]
 
 
 def test_backup_without_a_data_key_that_it_needs_is_rejected() -> None:

@@ -115,7 +115,6 @@ class Saved:
                 at_ms=NOW_MS,
                 key=key_fingerprint(keys.tls_key),
                 wrap_key=keys.wrap_public,
-                schema=1,
             ),
             WrapDataKey(request_id=RequestId("w"), at_ms=NOW_MS, actor="f", version=1, wrapped=wrapped),
         ):

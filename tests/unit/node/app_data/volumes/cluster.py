@@ -2,7 +2,7 @@
 
 from msgspec.structs import replace
 
-from consensus.state.commands import AdmitNode, RaiseSchema, RemoveNode
+from consensus.state.commands import RaiseSchema, RemoveNode
 from consensus.state.commands.base import SCHEMA
 from orca.model.allocation import DesiredStatus
 from orca.model.spec import MountKind, MountSpec
@@ -28,15 +28,13 @@ class Cluster(Admitted):
     @classmethod
     def running(cls, *specs, upgraded=True):
         cluster = cls(nodes=tuple(map(make_node, "abc")))
-        if upgraded:
-            cluster.upgrade()
+        if not upgraded:
+            cluster.state.schema = 1
         assert not cluster.put(*specs).error
         cluster.settle()
         return cluster
 
     def upgrade(self):
-        for node in self.nodes:
-            self.apply(AdmitNode(node=node.id, name=node.name, at_ms=self.at_ms, schema=SCHEMA))
         self.order(RaiseSchema, to=SCHEMA)
 
     def order(self, command, **fields):

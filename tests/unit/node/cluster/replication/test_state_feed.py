@@ -13,6 +13,7 @@ from consensus.feed.cursor import BATCH_ENTRIES
 from consensus.feed.log_source import LEADER_SILENCE_S
 from consensus.raft import AddLearner
 from consensus.state.commands import AdmitNode, PutServices, SpecEntry
+from consensus.state.commands.base import SCHEMA
 from node.cluster.replication.state_feed import SILENCE_S, STALE_S, Connect, StateFeed
 from node.cluster.replication.state_staleness import Freshness
 from node.mesh.length_prefixed_stream import FrameStream
@@ -359,6 +360,9 @@ async def place_replica(leader, peer, name):
     if peer.node not in leader.driver.state.nodes:
         leader.group.observed.nodes[peer.node] = facts_of(peer.node)
         await leader.driver.propose(AdmitNode(node=peer.node, name="host", at_ms=0))
+        for node in list(leader.driver.state.nodes.values()):
+            await leader.driver.propose(AdmitNode(node=node.id, name=node.name, at_ms=0, schema=SCHEMA))
+    await until(lambda: leader.driver.state.schema == SCHEMA, "the leader has raised the schema")
     spec = make_spec(name)
     entries = (SpecEntry(spec=spec, template="1"),)
     await leader.driver.propose(PutServices(request_id=name, at_ms=0, actor="test", entries=entries))

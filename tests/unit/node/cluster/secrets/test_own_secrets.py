@@ -11,10 +11,8 @@ from consensus.state.commands import (
     PutChannel,
     PutIssuer,
     PutSecrets,
-    RaiseSchema,
     RemoveChannel,
 )
-from consensus.state.own_secrets import movable
 from node.cluster.secrets import SecretControl, SecretValues
 from node.cluster.secrets.own_secret_migration import OwnSecretMigration
 from node.core.proposer import Proposer
@@ -26,8 +24,8 @@ from orca.model.roles_and_ca_states import Author
 from orca.model.route_rules import RouteRules
 from orca.model.spec import FileSpec
 from tests.support.consensus.desired_state import CountingIds, make_spec
-from tests.support.consensus.state.command_builders import admit, done, refused
-from tests.support.node.cluster.secrets.vault import HERE, Group, OneKeyVault
+from tests.support.consensus.state.command_builders import done, refused
+from tests.support.node.cluster.secrets.vault import Group, OneKeyVault
 from tests.unit.node.cluster.secrets.test_resolver import Nobody
 
 VALUES = {"/notify.ops": b"json://u:pw@host", "/eab": b"key", "blog/webhook.ci": b"sign", "/plain": b"plain"}
@@ -52,10 +50,6 @@ class Setup(Group):
     def entry(self, secret, value, **fields):
         return EncryptedEntry(secret=secret, key_version=1, ciphertext=self.vault.seal(secret, value)[1], **fields)
 
-    def upgrade(self):
-        admit(self.cluster, HERE, schema=3)
-        done(self.cluster, RaiseSchema, to=3)
-
     async def migrate(self):
         assert await OwnSecretMigration(self.proposer, self.vault, BY, lambda: True).move_all()
         self.state.check_invariants()
@@ -75,12 +69,10 @@ def user(name):
     return make_spec(project="blog", env={"X": f"${{secrets.{name}}}"})
 
 
-@pytest.mark.parametrize("stage", ["mixed versions", "upgraded", "moved"])
+@pytest.mark.parametrize("stage", ["named", "moved"])
 @pytest.mark.parametrize("name", ["notify.ops", "eab"])
 async def test_no_field_reaches_an_own_secret(setup, stage, name):
     assert not setup.cluster.put(user(name)).error
-    if stage != "mixed versions":
-        setup.upgrade()
     if stage == "moved":
         await setup.migrate()
     for spec in (
@@ -110,10 +102,8 @@ async def test_webhook_cannot_send_an_own_secret_as_its_credentials(setup):
         await setup.values.of_own("/notify.ops")
 
 
-async def test_migration_waits_for_the_schema_and_keeps_values_and_replicas(setup):
+async def test_migration_keeps_values_and_replicas(setup):
     setup.cluster.put(user("notify.ops"))
-    assert movable(setup.state) == []
-    setup.upgrade()
     await setup.control.set({"/notify.ops": b"second"}, request_id="s", by=BY)
     assert setup.state.secret_versions
     revision, listed = setup.state.services["blog/web"].current, setup.control.list()
@@ -126,7 +116,6 @@ async def test_migration_waits_for_the_schema_and_keeps_values_and_replicas(setu
 
 
 async def test_moved_secrets_are_managed_by_their_public_ids(setup):
-    setup.upgrade()
     await setup.migrate()
     new = {"/notify.ops": b"1", "/eab": b"2", "blog/webhook.ci": b"3"}
     assert (await setup.control.set(new, request_id="s", by=BY))[0] == tuple(sorted(new))
@@ -144,14 +133,12 @@ async def test_moved_secrets_are_managed_by_their_public_ids(setup):
 
 
 async def test_new_address_is_never_under_a_public_id(setup):
-    setup.upgrade()
     assert await setup.control.set_own("/notify.new", b"x", request_id="a", by=BY) == "@orca//notify.new"
     assert await setup.control.set_own("/plain", b"x", request_id="b", by=BY) == "@orca//plain"
     assert not {"/notify.new", "/plain"} & setup.state.secrets.keys()
 
 
 async def test_change_that_races_with_the_move_is_neither_lost_nor_exposed(setup):
-    setup.upgrade()
     stale = setup.entry("/eab", b"key", expected=setup.state.secrets["/eab"].version)
     await setup.control.set({"/eab": b"newer"}, request_id="s", by=BY)
     refused(setup.cluster, "conflict", MoveSecret, entry=stale)
@@ -162,7 +149,6 @@ async def test_change_that_races_with_the_move_is_neither_lost_nor_exposed(setup
 
 async def test_secrets_of_a_project_stay_with_its_services(setup):
     setup.cluster.put(user("webhook.ci"))
-    setup.upgrade()
     await setup.migrate()
     await setup.control.set({"blog/eab": b"own"}, request_id="s", by=BY)
     assert await setup.values.of("a1", user("webhook.ci")) == {"webhook.ci": b"sign"}

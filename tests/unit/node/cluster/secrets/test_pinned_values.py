@@ -283,7 +283,6 @@ async def test_upgrade_replaces_no_replica_and_protects_older_revisions():
     site.deploy(user())
     old = site.replica().id
     assert not site.record().current.secrets
-    assert site.submit(user(), key=b"one").error == "not_available"
     site.upgrade()
     assert site.planned(user(), key=b"one") == {"default/web": []}
     assert site.ship(user(), key=b"one") == {"default/web": ChangeAction.NOTHING}

@@ -43,12 +43,6 @@ def test_first_pin_wins_and_replaces_nothing(world):
     assert template_for(world.record(), with_pin(SPEC, OTHER)) == template_hash(with_pin(SPEC, OTHER))
 
 
-def test_pin_is_rejected_while_a_node_could_not_read_it(world):
-    world.state.schema = 1
-    assert pin(world, PIN).error == "not_available"
-    assert world.record().spec == SPEC
-
-
 def test_worker_gets_only_the_image_and_logins_of_what_it_runs(world):
     pin(world, PIN)
     (allocation,) = world.copies()
