@@ -22,6 +22,7 @@ from orca.commands.update_waiter import wait_for_update
 from orca.errors import InvalidRequestError, InvalidSpecError, OrcaError, Problem
 from orca.model.build import BuildSpec
 from orca.model.core_api_view import ChangeReply, DeployRequest
+from orca.model.harm import Harm
 from orca.model.ids import BlobDigest, ProjectName, SecretId, ServiceId
 from orca.model.image_reference import parse_reference
 from orca.model.preview import CopyRequest
@@ -49,6 +50,8 @@ class DeployInput(msgspec.Struct, frozen=True, kw_only=True):
     credentials: tuple[str, ...] = ()
     variables: dict[ProjectName, ProjectVariables] = {}
     seeds: dict[str, Seed] = {}
+    harms: tuple[Harm, ...] = ()
+    """What the client has found to need consent. The node finds the rest."""
 
 
 class DeployOptions(msgspec.Struct, frozen=True, kw_only=True):
