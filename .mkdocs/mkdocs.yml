@@ -87,7 +87,7 @@ nav:
       - container-engines.md
       - egress.md
       - serf.md
-      - older-upgrades.md
+      - changelog.md
       - glossary.md
   - Internals:
       - architecture.md

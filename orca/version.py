@@ -1,6 +1,7 @@
 """Orca's version. This module imports nothing, not even `typing`.
 
-**Nodes of adjacent releases interoperate**, so that a cluster can be upgraded one node at a time. The rules:
+**Nodes of this release and the previous one interoperate** (`orca.release.OLDEST_SUPPORTED`), so that a cluster can be
+upgraded one node at a time. The rules:
 
 1. *Messages* (mesh, join, trust, desired state, Raft, forwarded identities, gossiped state, API responses): readers
    ignore unknown fields, new fields have defaults, and no field changes its meaning. API requests are strict: a node
@@ -14,7 +15,7 @@
    intact rather than diverge. So nothing new is proposed until the active schema (`consensus.state.schema`) shows that
    every node supports it.
 
-`tests/recorded` holds each release's messages and checks the current code against them.
+`tests/recorded` holds the previous release's messages and checks the current code against them.
 """
 
 VERSION = "0.7.0"
