@@ -1,12 +1,11 @@
 """Declare this release, and reject the nodes that are too old to work with it."""
 
 import re
-from typing import Final, TypeAlias
+from typing import Final
 
 from orca.errors import ConflictError
 from orca.version import VERSION
 
-Release: TypeAlias = tuple[int, int]
 USER_AGENT: Final = ("user-agent", f"orca/{VERSION}")
 """The header with which a client declares its version."""
 OLDEST_SUPPORTED: Final = "0.6.0"

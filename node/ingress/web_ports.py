@@ -26,6 +26,7 @@ from orca.errors import AddressInUseError
 from orca.model.ingress import RelayedPort
 from orca.model.published_ports import WEB_PORTS
 from orca.model.spec import Protocol
+from orca.text import decode_text
 
 _log = structlog.get_logger("orca.node")
 RETRY_S: Final = 0.5
@@ -40,7 +41,7 @@ _CONFIGURED: Final = "configured"
 def read_holder(path: Path) -> str:
     """Return what the record of a port says; empty if there is none. A mistyped one never takes a port from anyone."""
     try:
-        holder = path.read_text("utf-8-sig", errors="replace").strip().lower()
+        holder = decode_text(path.read_bytes(), str(path), is_lenient=True).strip().lower()
     except OSError:
         return ""
     return holder if holder in {"", _OWN, _CONFIGURED} else _LEFT

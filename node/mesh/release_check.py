@@ -11,11 +11,11 @@ import trio
 from node.mesh.length_prefixed_stream import FrameStream
 from node.mesh.streams import MeshStream
 from orca.errors import ConflictError, NodeUnreachableError, NotAvailableError, PeerProtocolError
+from orca.release import OLDEST_SUPPORTED
 from orca.version import VERSION
 
 AMBIGUOUS_VERSION: Final = 1
 CHECK_S: Final = 5.0
-_OLDEST_RELEASE: Final = "0.6.0"
 _UNKNOWN_PURPOSE: Final = "this node does not serve 'seed'"
 """The words of every release before 0.6.0. Their error code is also that of a peer that is merely busy."""
 
@@ -23,8 +23,8 @@ _UNKNOWN_PURPOSE: Final = "this node does not serve 'seed'"
 def too_old_error(who: str) -> ConflictError:
     """Return the refusal of a node whose release is too old. The step is in the message, as a peer gets no hint."""
     return ConflictError(
-        f"{who} runs a release before {_OLDEST_RELEASE}, which cannot be in one cluster with {VERSION}; upgrade every "
-        f"node to {_OLDEST_RELEASE} first, or stop all daemons and then start {VERSION} on each"
+        f"{who} runs a release before {OLDEST_SUPPORTED}, which cannot be in one cluster with {VERSION}; upgrade every "
+        f"node to {OLDEST_SUPPORTED} first, or stop all daemons and then start {VERSION} on each"
     )
 
 

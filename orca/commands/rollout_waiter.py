@@ -7,6 +7,7 @@ from typing import Final
 import msgspec
 import trio
 
+from orca.backoff import Backoff
 from orca.client import NodeClient
 from orca.commands.name_resolution import slot_name
 from orca.commands.progress import Reconnecting, Report, Waiting
@@ -19,6 +20,7 @@ from orca.model.units import format_duration
 
 LOG_LINES_SHOWN: Final = 10
 REPLICAS_EXPLAINED_MAX: Final = 3
+_RECONNECT: Final = Backoff(first_s=0.1, max_s=2.0)
 NODE_AWAY_S_MAX: Final = 30.0
 PROPAGATION_S: Final = 3.0
 """Time for other nodes to learn that replicas are ready: about ten gossip rounds."""
@@ -89,7 +91,7 @@ class _Watcher:
 
     async def run(self) -> None:
         """Run until there is a verdict. Raise if the node stays unreachable or returns an error."""
-        pause_s = 0.1
+        pause_s = _RECONNECT.first_s
         while True:
             answered_at = self._last_answer_at
             try:
@@ -101,7 +103,7 @@ class _Watcher:
                 return
             if trio.current_time() - self._last_answer_at > NODE_AWAY_S_MAX:
                 raise cause
-            pause_s = 0.1 if self._last_answer_at > answered_at else min(pause_s * 2, 2.0)
+            pause_s = _RECONNECT.after_s(0 if self._last_answer_at > answered_at else pause_s)
             self._report(Reconnecting(reason=cause.message))
             await trio.sleep(pause_s)
 

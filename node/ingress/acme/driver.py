@@ -1,6 +1,5 @@
 """Run an order or a query in an ACME process, and publish the challenge responses that it asks for."""
 
-import sys
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
 from typing import ClassVar, Final
@@ -21,6 +20,7 @@ from node.ingress.acme.messages import (
 )
 from orca.child_processes import helper_process
 from orca.errors import NotAvailableError, OrcaError
+from orca.host_trust import library_command
 from orca.model.units import WallMs
 
 REQUEST_S: Final = 300.0
@@ -65,7 +65,7 @@ async def renewal_time(query: QueryRenewal) -> WallMs | None:
 async def _acme_process() -> AsyncIterator[trio.Process]:
     with trio.move_on_after(REQUEST_S) as scope:
         async with helper_process(
-            [sys.executable, "-P", "-m", "node.ingress.acme.client_process"],
+            library_command("node.ingress.acme.client_process"),
             start_error=lambda reason: NotAvailableError(f"cannot start the ACME process: {reason}"),
         ) as process:
             yield process

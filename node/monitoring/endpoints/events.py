@@ -10,7 +10,6 @@ import msgspec
 import trio
 
 from node.api.caller import Caller
-from node.api.older_clients import can_decode, older_release
 from node.api.permissions import VIEWER, Permission, Scope
 from node.api.query_param_types import EVENTS_LIMIT_MAX, EventsQuery
 from node.api.routing import Call, NoBody, route
@@ -22,7 +21,6 @@ from orca.errors import (
 )
 from orca.http import Request, StreamResponse
 from orca.model.core_api_view import EventsReply, NodeSilence
-from orca.release import Release
 
 
 @dataclass(frozen=True)
@@ -54,21 +52,20 @@ class EventEndpoints:
             last = _last_event_id(call.request)
             if last is not None:
                 query = msgspec.structs.replace(query, after=last)
-            return sse_response(partial(self._follow, call.caller, query, older_release(call.request)))
+            return sse_response(partial(self._follow, call.caller, query))
         if query.everywhere:
             return await self.events.page_of_all(call.caller, query)
         page = await self.events.page(call.caller, query, query.after, query.limit)
         return msgspec.structs.replace(page, standing=self.events.retained(call.caller, query))
 
-    async def _follow(self, caller: Caller, query: EventsQuery, release: Release | None) -> AsyncGenerator[bytes, None]:
+    async def _follow(self, caller: Caller, query: EventsQuery) -> AsyncGenerator[bytes, None]:
         after, limit = query.after, query.limit
         said_at = trio.current_time()
         while True:
             page = await self.events.page(caller, query, after, limit)
             for event in page.events:
-                if can_decode(release, event.kind):
-                    yield sse_message("event", event, event.sequence)
-                    said_at = trio.current_time()
+                yield sse_message("event", event, event.sequence)
+                said_at = trio.current_time()
             after, limit = max(page.last_sequence, after or 0), EVENTS_LIMIT_MAX
             while await wait_or_keep_alive(partial(self._has_event, after), said_at) is None:
                 yield KEEP_ALIVE
@@ -83,7 +80,7 @@ class EventEndpoints:
         """Stream the deduplicated events of all nodes, and `silent` when a node becomes unreachable."""
         async with (
             self.events.follow_all(call.caller, call.query) as news,
-            aclosing(_encode_events(news, older_release(call.request))) as pieces,
+            aclosing(_encode_events(news)) as pieces,
         ):
             yield pieces
 
@@ -106,9 +103,7 @@ def _last_event_id(request: Request) -> int | None:
     return int(text)
 
 
-async def _encode_events(
-    receive: trio.MemoryReceiveChannel[FeedItem], release: Release | None
-) -> AsyncGenerator[bytes, None]:
+async def _encode_events(receive: trio.MemoryReceiveChannel[FeedItem]) -> AsyncGenerator[bytes, None]:
     repetitions = Deduplicator()
     said_at = trio.current_time()
     while True:
@@ -117,7 +112,7 @@ async def _encode_events(
             yield KEEP_ALIVE
         elif isinstance(news, NodeSilence):
             yield sse_message("silent", news)
-        elif repetitions.is_new(news) and can_decode(release, news.kind):
+        elif repetitions.is_new(news):
             yield sse_message("event", news)
         else:
             continue

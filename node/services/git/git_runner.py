@@ -27,6 +27,8 @@ done
 rm -f shallow
 """,
 }
+_TRUST_VARIABLES: Final = {"SSL_CERT_FILE": "GIT_SSL_CAINFO", "SSL_CERT_DIR": "GIT_SSL_CAPATH"}
+"""The names under which git reads the certificate authorities that the daemon was given."""
 
 
 class Git:
@@ -67,6 +69,7 @@ class Git:
             "GIT_TERMINAL_PROMPT": "0",
             "ORCA_PYTHON": sys.executable,
             "PYTHONUNBUFFERED": "1",
+            **{gits: os.environ[usual] for usual, gits in _TRUST_VARIABLES.items() if os.environ.get(usual)},
             **(more or {}),
         }
 

@@ -15,6 +15,7 @@ import trio
 from node.core.egress import ALLOW_HINT
 from node.core.egress_connector import DeniedError
 from node.services.git.git_runner import Git
+from node.services.git.lfs_client import download_files
 from node.services.git.remote_access import RemoteAccess
 from node.services.git.socks_proxy import socks_proxy
 from orca.child_processes import last_line, run_program
@@ -96,8 +97,6 @@ class RemoteCheckout:
                 raise NotDeliveredError(f"{url} does not have commit {commit[:12]}; push it there") from error
 
     async def _fetch_lfs(self, url: str, settings: Mapping[str, str], pointers: Mapping[Path, LfsObject]) -> None:
-        from node.services.git.lfs_client import download_files  # imports `requests`
-
         default = url.rstrip("/").removesuffix(".git") + ".git/info/lfs"
         configured = settings.get("lfs.url") or settings.get("remote.origin.lfsurl")
         with _explained(".lfsconfig"):

@@ -6,6 +6,7 @@ from typing import Final, TypeAlias
 
 import msgspec
 
+from orca.backoff import Backoff
 from orca.model.spec import ProbeSpec, TcpCheck
 from orca.model.units import Instant
 
@@ -101,7 +102,7 @@ class ProbeState:
         self.is_in_flight = False
         self._sent_at: Instant = _NEVER
         self._is_quick = is_quick
-        self._retry_s = FIRST_RETRY_S
+        self._retry_s = 0.0
         self._successes = 0
         self._failures = 0
         self._failure_counts_from: Instant = _NEVER
@@ -149,9 +150,8 @@ class ProbeState:
         if not self._is_quick:
             return Instant(max(now, self._sent_at + self.spec.interval_s))
         longest_s = self._start_period.interval_s if now < self._start_period_ends_at else self.spec.interval_s
-        wait_s = min(self._retry_s, longest_s)
-        self._retry_s = wait_s * 2
-        quick_at = Instant(now + wait_s)
+        self._retry_s = Backoff(first_s=FIRST_RETRY_S, max_s=longest_s).after_s(self._retry_s)
+        quick_at = Instant(now + self._retry_s)
         # Run the probe that counts on time, not up to an interval late.
         return self._failure_counts_from if now < self._failure_counts_from < quick_at else quick_at
 

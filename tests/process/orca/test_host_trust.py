@@ -9,12 +9,18 @@ from functools import partial
 
 import pytest
 import trio
+from cryptography.hazmat.primitives.asymmetric import ec
 
 from node.alerts.notifications.sender import send_message
 from node.alerts.notifications.templates import Message
+from node.cluster.pki.cluster_ca import encode_key
+from node.ingress.acme.driver import renewal_time
+from node.ingress.acme.messages import Account, QueryRenewal
 from node.ingress.managed_dns.zone_session import zone_session
+from node.services.git.git_runner import Git
 from node.services.git.lfs_client import download_files
 from node.services.git.remote_access import RemoteAccess
+from node.services.git.remote_checkout import RemoteCheckout
 from node.workloads.images.registry_manifest_client import check_login
 from orca.bundle.interpreter import add_interpreter
 from orca.errors import OrcaError
@@ -92,6 +98,16 @@ async def dns(provider, server, **_):
         await session.read("example.com", account)
 
 
+async def acme(server, **_):
+    account = Account(directory=f"https://{server.place}/dir", key=encode_key(ec.generate_private_key(ec.SECP256R1())))
+    await renewal_time(QueryRenewal(account=account, certificate=b""))
+
+
+async def git(server, tmp_path, **_):
+    access = RemoteAccess(f"https://{server.place}/site.git", "", lambda *_: "")
+    await RemoteCheckout(Git(tmp_path, 1), access).head("main")
+
+
 async def lfs(server, tmp_path, **_):
     url = f"https://{server.place}/site.git"
     access = RemoteAccess(url, "", lambda *_: "")
@@ -116,7 +132,7 @@ async def python_download(server, monkeypatch, **_):
 
 
 CLIENTS = {
-    **{client.__name__: client for client in (webhook, mail, lfs, registry, otlp, python_download)},
+    **{client.__name__: client for client in (webhook, mail, acme, git, lfs, registry, otlp, python_download)},
     "lexicon": partial(dns, DnsProvider.CLOUDFLARE),
     "botocore": partial(dns, DnsProvider.ROUTE53),
 }

@@ -32,6 +32,7 @@ from tests.support.node.cluster.pki.cluster import Member
 from tests.support.ports import free_port
 
 SHOP = "shop.example"
+SECOND = timedelta(seconds=1)
 
 
 def test_certificate_id_matches_the_rfc_example() -> None:
@@ -65,13 +66,9 @@ async def test_certificate_is_ordered_at_once_when_the_ca_wants_it_and_not_befor
             )
             await trio.sleep_forever()
         if request.path in {"/nonce", "/account"}:
-            return Response(
-                headers=(("replay-nonce", "bm9uY2U"), ("location", f"https://localhost:{port}/account/1")), body=b"{}"
-            )
+            return Response(headers=(("replay-nonce", "bm9uY2U"), ("location", "https://ca.test/1")), body=b"{}")
         start = datetime.fromtimestamp(window["start"] / 1000, UTC)
-        return Response(
-            body=msgspec.json.encode({"suggestedWindow": {"start": start, "end": start + timedelta(seconds=1)}})
-        )
+        return Response(body=msgspec.json.encode({"suggestedWindow": {"start": start, "end": start + SECOND}}))
 
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     load_chain(context, authority.chain("localhost"))
