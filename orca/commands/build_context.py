@@ -22,7 +22,7 @@ from orca.image_build_fingerprint import read_source
 from orca.model.build import CONTEXTS_DIRECTORY, BuildSpec
 from orca.model.core_api_view import ImageBuild
 from orca.model.storage import COPIES
-from orca.specs.file_loader import read_bounded
+from orca.specs.local_files import read_bounded
 from orca.specs.text_decoding import SPEC_BYTES_MAX
 from orca.text import decode_text
 

@@ -19,7 +19,7 @@ from orca.model.spec import MountSpec, RuntimeKind, ServiceSpec
 from orca.model.storage import volumes_of
 from orca.model.units import format_bytes
 from orca.specs.budget import Budget
-from orca.specs.file_loader import check_inside
+from orca.specs.local_files import check_inside
 from orca.specs.relative_binds import RelativeBind
 
 _ENTRY_STEPS: Final = 5

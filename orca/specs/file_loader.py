@@ -2,9 +2,7 @@
 
 import posixpath
 import re
-import stat
-from collections.abc import Callable, Generator, Iterable, Mapping
-from contextlib import contextmanager
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
@@ -13,14 +11,15 @@ from typing import Final, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from orca.errors import InvalidRequestError, InvalidSpecError, NotFoundError, PayloadTooLargeError, Problem
+from orca.errors import InvalidRequestError, NotFoundError
 from orca.model.ids import ProjectName, split_service_id
 from orca.model.sources.variables import DEFAULT_FILE, VariablesReply
 from orca.model.spec import ServiceSpec
 from orca.specs.budget import FILE_STEPS, Budget
 from orca.specs.compose_project_name import NameSources, ProjectNames, former_name, project_of
-from orca.specs.env_file import Assignment, EnvTextError, decode_env, evaluate, parse_env
+from orca.specs.env_file import Assignment, evaluate
 from orca.specs.error_collector import Findings
+from orca.specs.local_files import check_inside, env_errors, read_bounded, read_env_text
 from orca.specs.named_pipe import read_pipe
 from orca.specs.parse_tree import Node, as_table, text_at
 from orca.specs.reader_types import Context, FileAccess, FileReading
@@ -273,7 +272,7 @@ class _Loader:
 
         found: dict[str, str] = {}
         for file, assignments in zip(files, lines, strict=True):
-            with _env_errors(file.path, self.budget):
+            with env_errors(file.path, self.budget):
                 values = evaluate(assignments, WatchedVariables(known, self.sources.asked), found, self.budget)
             found |= {name: value for name, value in values.items() if value is not None}
         return {**found, **known}
@@ -301,7 +300,7 @@ class _Loader:
         path, key = file
         is_required = is_required and key not in self.sources.stored.files
         text = None
-        with _env_errors(path, self.budget):
+        with env_errors(path, self.budget):
             if self._may_read(path, key) and (is_required or path.is_file() or path.is_fifo()):
                 text = read_env_text(path, self._piped(path))
             return self.sources.read(key, text, self.budget)
@@ -357,76 +356,3 @@ class _Loader:
 
 def _present(directory: Path, names: Iterable[str]) -> list[Path]:
     return [directory / name for name in names if (directory / name).is_file()]
-
-
-def check_inside(path: Path, root: Path) -> None:
-    """Raise InvalidRequestError if `path` resolves outside `root`, for example through `..` or a symlink."""
-    try:
-        is_inside = _is_inside(path, root.resolve())
-    except (OSError, RuntimeError, ValueError):  # too long, a symlink loop or a NUL: the target is unknown
-        is_inside = False
-    if not is_inside:
-        raise InvalidRequestError(f"{path} points outside the pushed files")
-
-
-def _is_inside(path: Path, root: Path) -> bool:
-    try:
-        path.stat()
-    except (FileNotFoundError, NotADirectoryError):
-        return path.resolve().is_relative_to(root)  # do not reveal which outside paths exist
-    # A non-strict `resolve` stops following links beyond PATH_MAX, but the kernel does not.
-    real = path.resolve(strict=True)
-    return real.is_relative_to(root) and real.samefile(path)
-
-
-def read_bounded(file: Path, limit: int, what: str) -> bytes:
-    """Read a regular file. Raises OSError, or PayloadTooLargeError above `limit` bytes."""
-    status = file.stat()
-    if not stat.S_ISREG(status.st_mode):  # opening a pipe would block, and opening a device can have effects
-        raise OSError(f"{file} is not a regular file")
-    size = status.st_size
-    with file.open("rb") as stream:
-        content = b"" if size > limit else stream.read(size + 1)
-        if len(content) > size:  # it has grown, or is in /proc
-            content += stream.read(limit)
-    if max(size, len(content)) > limit:
-        raise PayloadTooLargeError(f"{file} is too large: the limit for {what} is {limit} bytes")
-    return content
-
-
-def read_env_files(
-    files: Iterable[Path],
-    environment: Mapping[str, str],
-    budget: Budget | None = None,
-    piped: Mapping[Path, bytes] | None = None,
-) -> dict[str, str]:
-    """Merge env files in order; references prefer `environment`. Raises InvalidSpecError or InvalidRequestError."""
-    found: dict[str, str] = {}
-    budget = budget or Budget()
-    for file in files:
-        with _env_errors(file, budget):
-            values = parse_env(read_env_text(file, (piped or {}).get(file)), environment, earlier=found, budget=budget)
-        found |= {name: value for name, value in values.items() if value is not None}
-    return found
-
-
-@contextmanager
-def _env_errors(file: Path, budget: Budget) -> Generator[None, None, None]:
-    """Turn an invalid line of an env file into InvalidSpecError."""
-    try:
-        yield
-    except EnvTextError as error:
-        if budget.exceeded:
-            raise Findings(str(file), budget).over_budget(error.line) from error
-        problem = Problem(message=str(error), file=str(file), line=error.line, allowed="NAME=value lines")
-        raise InvalidSpecError(f"{problem}; nothing was deployed", problems=(problem,)) from error
-
-
-def read_env_text(file: Path, content: bytes | None = None) -> str:
-    """Return the text of an env file, given its `content` if known. Raises EnvTextError or InvalidRequestError."""
-    try:
-        if content is None:
-            content = b"" if file == Path("/dev/null") else read_bounded(file, SPEC_BYTES_MAX, "an environment file")
-    except OSError as error:
-        raise InvalidRequestError(f"cannot read {file}: {error.strerror or error}") from error
-    return decode_env(content, str(file))

@@ -15,7 +15,7 @@ from orca.errors import OrcaError
 from orca.model.ids import ServiceId, dns_label, split_service_id
 from orca.specs.budget import FILE_STEPS, Budget
 from orca.specs.error_collector import Findings
-from orca.specs.file_loader import check_inside, read_bounded
+from orca.specs.local_files import check_inside, read_bounded
 from orca.specs.parse_tree import Node, as_list, as_table, text_at
 from orca.specs.text_decoding import SPEC_BYTES_MAX, decode_spec
 from orca.specs.toml_parser import parse_toml

@@ -46,7 +46,7 @@ def _read(path: str) -> "tuple[OwnRule, ...]":
 
     from orca.errors import InvalidRequestError
     from orca.specs.alert_file import load_alert_rules
-    from orca.specs.file_loader import read_bounded
+    from orca.specs.local_files import read_bounded
     from orca.text import decode_text
 
     try:

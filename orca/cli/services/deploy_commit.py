@@ -18,7 +18,8 @@ from orca.commands.project_directories import Upload
 from orca.errors import InvalidRequestError
 from orca.model.ids import ProjectName, display_name
 from orca.model.spec import MountKind
-from orca.specs.file_loader import ComposeOptions, check_inside
+from orca.specs.file_loader import ComposeOptions
+from orca.specs.local_files import check_inside
 
 if TYPE_CHECKING:
     from orca.client import NodeClient

@@ -6,8 +6,8 @@ from pathlib import Path
 from orca.errors import InvalidRequestError
 from orca.specs.budget import Budget
 from orca.specs.env_file import Assignment, EnvTextError, assignments
-from orca.specs.file_loader import read_env_text
 from orca.specs.interpolation import InterpolationError, Interpolator
+from orca.specs.local_files import read_env_text
 
 
 def read_secrets(path: str) -> tuple[dict[str, bytes], list[str]]:

@@ -15,7 +15,8 @@ from orca.model.ids import ProjectName, ServiceId
 from orca.model.spec import ServiceSpec
 from orca.specs.compose_project_name import ProjectNames
 from orca.specs.error_collector import is_over_budget
-from orca.specs.file_loader import ComposeOptions, is_override_of, load_path, read_bounded, read_env_files
+from orca.specs.file_loader import ComposeOptions, is_override_of, load_path
+from orca.specs.local_files import read_bounded, read_env_files
 from orca.specs.relative_binds import RelativeBind
 from orca.specs.stored_variables import VariableSources
 from orca.specs.text_loader import LoadedFile, load_text

@@ -5,7 +5,8 @@ from pathlib import Path
 import pytest
 
 from orca.errors import InvalidRequestError
-from orca.specs.file_loader import check_inside, load_path
+from orca.specs.file_loader import load_path
+from orca.specs.local_files import check_inside
 
 
 @pytest.fixture
