@@ -50,3 +50,5 @@ class SchemaGate:
     REHEARSED_BINDS: Final = 7  # a rehearsal keeps the read-only binds of its project
     UPDATE_CONTROLS: Final = 7  # an update can be cancelled during its rehearsal
     WEBHOOK_SOURCES: Final = 7  # a webhook records the outcome of its last deploy
+
+    REMEMBERED_INPUTS: Final = 8  # a project's variables may be larger, and a deploy that changes no service pins them

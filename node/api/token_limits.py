@@ -29,7 +29,7 @@ from orca.model.rollout_settings import DeploySpec, JobSpec
 from orca.model.route_rules import AskSpec, RateSpec, RedirectSpec, RouteRules
 from orca.model.scaling import ScaleSpec
 from orca.model.sources.directories import Seed
-from orca.model.sources.variables import Definition, ProjectVariables
+from orca.model.sources.variables import Choices, Definition, ProjectVariables, RememberedFile, TrackedValue
 from orca.model.spec import (
     ContainerImage,
     DependencySpec,
@@ -232,8 +232,12 @@ LIMITS: Final = (
         "[Orca's own](secrets.md#orcas-own-secrets)",
         fields={
             DeployRequest: "secrets credentials variables",
-            ProjectVariables: "environment files variable_files is_complete",
-            Definition: "name template kind",
+            ProjectVariables: "environment files variable_files is_complete contents choices tracked senders "
+            "first_checkout",
+            Definition: "name template kind by_hand",
+            RememberedFile: "content mode owner is_ignored",
+            Choices: "files directory profiles replaced_name",
+            TrackedValue: "deployed committed editor is_credential",
             ServiceSpec: "env",
             FileSpec: "secret",
             TlsSpec: "certificate key",

@@ -3,7 +3,7 @@
 import hashlib
 import os
 import stat
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
@@ -25,15 +25,24 @@ from orca.specs.relative_binds import RelativeBind
 _ENTRY_STEPS: Final = 5
 
 
-def ship_config(given: DeployInput, binds: Sequence[RelativeBind], *, checkout: Path | None = None) -> DeployInput:
+def ship_config(
+    given: DeployInput,
+    binds: Sequence[RelativeBind],
+    *,
+    checkout: Path | None = None,
+    remembered: Mapping[str, bytes] | None = None,
+) -> DeployInput:
     """Replace every config bind in `given` with a bundle. Other binds remain host paths.
 
     `checkout` is the untrusted tree of a git push. Raises InvalidRequestError for a bind that points outside it.
+    `remembered` has the bundles of untracked files that are not here, by their paths.
     """
+    remembered = remembered or {}
     if checkout is not None:
         for bind in binds:
-            check_inside(Path(bind.mount.source), checkout)
-    configs = [bind for bind in binds if _is_config(bind)]
+            if bind.mount.source not in remembered:
+                check_inside(Path(bind.mount.source), checkout)
+    configs = [bind for bind in binds if bind.mount.source in remembered or _is_config(bind)]
     written = _written_paths(given.specs, configs)
     shipped: dict[tuple[ServiceId, str], MountSpec] = {}
     blobs, warnings = dict(given.blobs), list(given.warnings)
@@ -46,7 +55,7 @@ def ship_config(given: DeployInput, binds: Sequence[RelativeBind], *, checkout: 
             if path in above_written or not written.isdisjoint((path, *path.parents)):
                 continue  # a snapshot would never show what the writer adds
             if path not in digests:
-                bundle = _pack(path, budget, is_checkout=checkout is not None)
+                bundle = remembered.get(bind.mount.source) or _pack(path, budget, is_checkout=checkout is not None)
                 digests[path] = BlobDigest(f"sha256:{hashlib.sha256(bundle).hexdigest()}")
                 blobs[digests[path]] = bundle
         except (OSError, ValueError) as error:

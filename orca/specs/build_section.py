@@ -209,7 +209,7 @@ def read_ssh_keys(item: Item, paths: Mapping[str, str], context: Context) -> dic
 
 def _read_file(item: Item, path: str, context: Context) -> bytes | None:
     where = resolve_path(item, path, context.directory, context.environment) if path.startswith("~") else path
-    content = None if where is None else context.files.load(item, where)
+    content = None if where is None else context.files.load(item, where, is_remembered=False)
     if content is not None and len(content) > SECRET_BYTES_MAX:
         item.refuse(f"file {shown(path)} is too large for a build secret", f"up to {SECRET_BYTES_MAX // 1024} KiB")
         return None

@@ -18,24 +18,28 @@ NAME_VARIABLE: Final = "COMPOSE_PROJECT_NAME"
 class NameSources(msgspec.Struct, frozen=True, kw_only=True):
     """Candidates from outside the files: `forced` is `-p`, `default` is `--project`, `directory` a base name.
 
-    `kept` maps a project to the name under which it is already deployed.
+    `kept` maps a project to the name under which it is already deployed. The files may have the name `replaced`, which
+    `-p` has once replaced with `default`.
     """
 
     forced: str = ""
     default: str = ""
     directory: str = ""
     kept: Mapping[ProjectName, ProjectName] = {}
+    replaced: str = ""
 
 
 class ProjectNames(msgspec.Struct, frozen=True, kw_only=True):
     """The name of a project in Orca, and in Docker Compose, which allows underscores.
 
     `former` is the name that release 0.1.0 chose, which read neither COMPOSE_PROJECT_NAME nor a second file.
+    `replaced` is the name in the files, if another takes its place.
     """
 
     project: ProjectName
     compose: str
     former: ProjectName | None = None
+    replaced: str = ""
 
 
 def choose_names(
@@ -56,6 +60,8 @@ def choose_names(
         findings.ignore(0, NAME_VARIABLE, f"ignored because project {shown(sources.default)} was given")
         variable = ""
     chosen = sources.forced or variable or written
+    if sources.default and chosen == sources.replaced and not sources.forced:
+        return ProjectNames(project=ProjectName(sources.default), compose=sources.default, replaced=written)
     if sources.default and chosen and dns_label(chosen) != sources.default:
         findings.ignore(0, "--project", f"no effect, because the project is named {shown(chosen)}; use -p to override")
     if sources.default and not chosen:
@@ -69,6 +75,7 @@ def choose_names(
         project=sources.kept.get(project, project),
         compose=compose or project,
         former=None if sources.forced else former_name(documents, sources, environment),
+        replaced="" if chosen == written else written,
     )
 
 

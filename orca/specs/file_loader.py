@@ -6,30 +6,28 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final
 
 import msgspec
 from msgspec.structs import replace
 
 from orca.errors import InvalidRequestError, NotFoundError
 from orca.model.ids import ProjectName, split_service_id
-from orca.model.sources.variables import DEFAULT_FILE, VariablesReply
+from orca.model.sources.variables import Choices, ProjectVariables, VariablesReply
 from orca.model.spec import ServiceSpec
 from orca.specs.budget import FILE_STEPS, Budget
 from orca.specs.compose_project_name import NameSources, ProjectNames, former_name, project_of
-from orca.specs.env_file import Assignment, evaluate
 from orca.specs.error_collector import Findings
-from orca.specs.local_files import check_inside, env_errors, read_bounded, read_env_text
-from orca.specs.named_pipe import read_pipe
+from orca.specs.local_files import read_bounded
 from orca.specs.parse_tree import Node, as_table, text_at
+from orca.specs.project_files import ProjectFiles, missing_choice
 from orca.specs.reader_types import Context, FileAccess, FileReading
-from orca.specs.stored_variables import VariableSources, WatchedVariables
+from orca.specs.stored_variables import Checkout, VariableSources, WatchedVariables
 from orca.specs.text_decoding import SPEC_BYTES_MAX
 from orca.specs.text_loader import LoadedFile, read_sources, validate_readings
 from orca.specs.yaml_parser import parse_documents
 from orca.text import decode_text
 
-MODULE_BYTES_MAX: Final = 256 * 2**20
 _TREE: Final = "services"
 _COMPOSE_NAMES: Final = ("compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml")
 _OVERRIDE_NAMES: Final = tuple(
@@ -46,8 +44,8 @@ class ComposeOptions(msgspec.Struct, frozen=True, kw_only=True):
     For `kept`, see `NameSources`. `piped` collects what was read from named pipes, for the next load of a command.
 
     `env_files` are those of `--env-file`, unless their values are already in the environment. `stored_of` returns what
-    a project has stored, and `committed_text` a file as git has it. Untrusted files may refer to anything inside
-    `fence`, which is by default their own directory.
+    a project has stored, and `checkout_at` what git says about a directory. Untrusted files may refer to anything
+    inside `fence`, which is by default their own directory.
     """
 
     overrides: tuple[Path, ...] = ()
@@ -57,7 +55,7 @@ class ComposeOptions(msgspec.Struct, frozen=True, kw_only=True):
     piped: dict[Path, bytes] = {}
     env_files: tuple[Path, ...] = ()
     stored_of: Callable[[ProjectName], VariablesReply] | None = None
-    committed_text: Callable[[Path], str | None] | None = None
+    checkout_at: Callable[[Path], Checkout] | None = None
     fence: Path | None = None
 
 
@@ -73,10 +71,10 @@ def load_path(
 ) -> LoadedFile:
     """Load the services of a file or directory.
 
-    In a directory, the first of these is used: `service.toml`, the files in COMPOSE_FILE, a Compose file with its
-    override file, or all `services/<project>/service.toml`. The directory name is the default project for files in such
-    a tree and for Compose files. A `.env` next to a Compose file supplies variables that are not in `environment`. With
-    `is_foreign` (untrusted input), no path may lead outside the directory.
+    In a directory, the first of these is used: `service.toml`, the files that the project remembers from `-f`, those in
+    COMPOSE_FILE, a Compose file with its override file, or all `services/<project>/service.toml`. The directory name is
+    the default project for files in such a tree and for Compose files. A `.env` next to a Compose file supplies
+    variables that are not in `environment`. With `is_foreign` (untrusted input), no path may leave the directory.
 
     Raises NotFoundError, PayloadTooLargeError (over 1 MiB per file) or InvalidSpecError.
     """
@@ -87,26 +85,33 @@ def load_path(
     stored_of = options.stored_of or (lambda _project: VariablesReply())
     named = project if is_foreign else project_of(options.name)
     loader = new_loader(VariablesReply() if named is None else stored_of(named))
-    readings = loader.readings()
+    try:
+        readings = loader.readings()
+    except NotFoundError:
+        # The directory may have only files with other names, which its project remembers.
+        named = None if named or not path.is_dir() else project or project_of(path.resolve().name)
+        if named is None or not stored_of(named).variables.choices.files:
+            raise
+        loader = new_loader(stored_of(named))
+        readings = loader.readings()
+        _check_same_project(named, readings[0].names)
     names = readings[0].names
     if names is None:
         return validate_readings(readings, existing)
 
-    if named is None:
-        stored = stored_of(names.project)
-        if stored.variables.files or stored.variables.environment or stored.secrets:
-            loader = new_loader(stored)
-            readings = loader.readings()
-            _check_same_project(names, readings[0].names)
+    if named is None and ((stored := stored_of(names.project)).variables != ProjectVariables() or stored.secrets):
+        loader = new_loader(stored)
+        readings = loader.readings()
+        _check_same_project(names.project, readings[0].names)
     return replace(validate_readings(readings, existing), variables=loader.sources)
 
 
-def _check_same_project(first: ProjectNames, second: ProjectNames | None) -> None:
-    """Raise InvalidRequestError if a stored variable would take the stored values to another project."""
-    if second is not None and second.project != first.project:
+def _check_same_project(first: ProjectName, second: ProjectNames | None) -> None:
+    """Raise InvalidRequestError if a stored variable or file would take the stored values to another project."""
+    if second is not None and second.project != first:
         raise InvalidRequestError(
-            f"these files are for project {first.project}, but its stored variables name them {second.project}",
-            hint=f"use `-p {first.project}`",
+            f"these files are for project {first}, but what it has stored names them {second.project}",
+            hint=f"use `-p {first}`",
         )
 
 
@@ -147,13 +152,6 @@ def _is_compose(file: Path) -> bool:
     return file.suffix.lower() in {".yaml", ".yml"} and file.is_file()
 
 
-class _EnvFile(NamedTuple):
-    """A file with variables, and the `key` under which its project stores it."""
-
-    path: Path
-    key: str
-
-
 @dataclass
 class _Loader:
     """Finds and parses the files at `root`."""
@@ -168,10 +166,35 @@ class _Loader:
     budget: Budget = field(default_factory=Budget)
 
     def __post_init__(self) -> None:
-        self._base = self.root.resolve() if self.root.is_dir() else self.root.resolve().parent
-        self.sources = VariableSources(self.stored.variables, frozenset(self.stored.secrets), is_commit=self.is_foreign)
-        if (committed_text := self.options.committed_text) is not None:
-            self.sources.committed_text = lambda key: committed_text(self._base / key)
+        stored = self.stored.variables
+        is_directory = self.root.is_dir()
+        base = self.root.resolve() if is_directory else self.root.resolve().parent
+        self._has_earlier_files = is_directory and bool(stored.choices.files) and not (base / "service.toml").is_file()
+        if self._has_earlier_files:
+            base = self._directory_of_earlier_files(base)
+
+        self.sources = VariableSources(stored, frozenset(self.stored.secrets), self._checkout_at(base), str(base))
+        self._files = ProjectFiles(
+            base=base,
+            fence=(self.options.fence or self.root) if self.is_foreign else None,
+            sources=self.sources,
+            budget=self.budget,
+            environment=self.environment,
+            env_files=self.options.env_files if self.options.has_env_files else None,
+            piped=self.options.piped,
+        )
+
+    def _checkout_at(self, directory: Path) -> Checkout:
+        if self.is_foreign:
+            top = (self.options.fence or self.root).resolve()
+            return Checkout(directory=posixpath.relpath(directory, top), is_commit=True)
+        return Checkout() if self.options.checkout_at is None else self.options.checkout_at(directory)
+
+    def _directory_of_earlier_files(self, root: Path) -> Path:
+        """Return where the first remembered file is: in `root`, or below it after `-f deploy/compose.yaml`."""
+        below = posixpath.relpath(self.stored.variables.choices.directory, self._checkout_at(root).directory)
+        directory = (root / below).resolve()
+        return directory if directory.is_relative_to(root) and directory.is_dir() else root
 
     def readings(self) -> list[FileReading]:
         root = self.root
@@ -179,6 +202,8 @@ class _Loader:
             return [self._named([root, *self.options.overrides])]
         if (root / "service.toml").is_file():
             return [self._named([root / "service.toml"])]
+        if self._has_earlier_files:
+            return [self._remembered()]
         if (reading := self._discovered()) is not None:
             return [reading]
         found = sorted((root if root.name == _TREE else root / _TREE).glob("*/service.toml"))
@@ -193,58 +218,101 @@ class _Loader:
         """Read files that were named explicitly. As in Compose, no override file is added to them."""
         first = files[0]
         if first.suffix.lower() == ".toml":
+            self.sources.checkout = Checkout()  # only a Compose project remembers anything
             return self._read(files, self.environment)
-        self._check(first)
-        reading = self._read(files, self._variables(first.resolve().parent, self.environment))
+        self._files.check(first)
+        keys = (first.resolve().name, *map(self._files.key_of, files[1:]))
+        self.sources.choices = Choices(files=keys, directory=self.sources.checkout.directory)
+        for file in files:
+            if not file.exists():  # a stored copy must not hide a mistyped name
+                raise self._missing(file)
+        reading = self._read(files, self._files.variables(first.resolve().parent))
         for file in _present(first.parent, _OVERRIDE_NAMES)[:1] if first.name in _COMPOSE_NAMES else ():
             if len(files) == 1:
                 reading.findings.ignore(0, "", "not read; name it too, or deploy the directory", file=str(file))
         return reading
 
+    def _remembered(self) -> FileReading:
+        """Read the files that an earlier deploy has named."""
+        stored, base = self.sources.stored, self._files.base
+        self.sources.choices = replace(stored.choices, directory=self.sources.checkout.directory)
+        for key in stored.choices.files:
+            self.sources.borrowed[f"-f {posixpath.normpath(posixpath.join(stored.choices.directory, key))}"] = None
+            if key not in stored.contents and not (base / key).exists():
+                raise missing_choice("-f", key)
+        return self._read([base / key for key in stored.choices.files], self._files.variables(base))
+
     def _discovered(self) -> FileReading | None:
         """Read the Compose files that `docker compose` finds in the directory, if any."""
-        variables = self._variables(self.root, self.environment)
+        variables = self._files.variables(self.root)
+        settings = WatchedVariables(variables, self.sources.asked)
         bases, overrides = _present(self.root, _COMPOSE_NAMES), _present(self.root, _OVERRIDE_NAMES)
-        if listed := variables.get("COMPOSE_FILE"):
-            files = [self.root / name for name in listed.split(variables.get("COMPOSE_PATH_SEPARATOR") or ":")]
-            self._check(files[0])
-            reading = self._read(files, self._variables(files[0].resolve().parent, variables))
+        if listed := settings.get("COMPOSE_FILE"):
+            files = [self.root / name for name in listed.split(settings.get("COMPOSE_PATH_SEPARATOR") or ":")]
+            self._files.check(files[0])
+            reading = self._read(files, self._files.variables(files[0].resolve().parent, variables))
             if bases and reading.names is not None and not self.options.name:
-                self._check(bases[0])
+                self._files.check(bases[0])
                 sources = NameSources(default=self.project or "", directory=bases[0].resolve().parent.name)
                 former = former_name(list(filter(None, [_peek(bases[0])])), sources, variables)
                 reading.names = replace(reading.names, former=former)
             return reading
         if not bases:
             return None
-        self._check(bases[0])
+        self._files.check(bases[0])
         if bases[0].is_symlink():
-            variables = self._variables(bases[0].resolve().parent, variables)
-        reading = self._read([bases[0], *overrides[:1]], variables)
+            variables = self._files.variables(bases[0].resolve().parent, variables)
+        reading = self._read([bases[0], *self._override(overrides)], variables, is_first_remembered=False)
         for used, *others in filter(None, (bases, overrides)):
             for file in others:
                 reading.findings.ignore(0, "", f"not read, because {used.name} exists", file=self._shown(file))
         return reading
 
-    def _read(self, files: list[Path], variables: Mapping[str, str]) -> FileReading:
-        """Read one TOML file or one Compose project."""
-        sources = [(self._shown(file), self._content(file)) for file in files]
+    def _override(self, present: list[Path]) -> list[Path]:
+        """Return the override file that is `present`, or else the one that the project remembers, if any."""
+        stored = self.sources.stored
+        remembered = next((name for name in _OVERRIDE_NAMES if name in stored.contents), None)
+        name = present[0].name if present else remembered
+        if name is None:
+            return []
+        if remembered is not None and remembered != name:  # one takes the place of the other
+            self.sources.rename(remembered, name)
+        self.sources.override = name
+        return [self.root / name]
+
+    def _read(
+        self, files: list[Path], variables: Mapping[str, str], *, is_first_remembered: bool = True
+    ) -> FileReading:
+        """Read one TOML file or one Compose project. Every checkout needs the file that leads to the project."""
+        sources = [(self._shown(files[0]), self._content(files[0], is_remembered=is_first_remembered))]
+        sources += [(self._shown(file), self._content(file, is_remembered=True)) for file in files[1:]]
         directory = files[0].resolve().parent
-        listed = variables.get("COMPOSE_PROFILES", "").split(",")
+        earlier = self.sources.stored.choices
+        profiles = tuple(sorted(self.profiles)) or earlier.profiles
+        if not self.profiles:
+            self.sources.borrowed |= dict.fromkeys(f"--profile {name}" for name in profiles)
+        listed = "" if profiles else WatchedVariables(variables, self.sources.asked).get("COMPOSE_PROFILES") or ""
         context = Context(
             findings=Findings(sources[0][0], self.budget),
-            files=FileAccess(partial(self._read_file, directory), self.sources, partial(self._key, directory)),
+            files=FileAccess(partial(self._files.read, directory), self.sources, partial(self._files.key, directory)),
             project=self.project or (project_of(directory.name) if directory.parent.name == _TREE else None),
             environment=variables,
-            profiles=self.profiles or frozenset(filter(None, map(str.strip, listed))),
+            profiles=frozenset(profiles or filter(None, map(str.strip, listed.split(",")))),
             directory=str(directory),
         )
         names = NameSources(
-            forced=self.options.name, default=self.project or "", directory=directory.name, kept=self.options.kept
+            forced=self.options.name,
+            default=self.project or "",
+            directory=directory.name,
+            kept=self.options.kept,
+            replaced=earlier.replaced_name,
         )
         reading = read_sources(sources, context, names)
         reading.documents = tuple(map(str, files))
         if reading.names is not None:
+            self.sources.choices = replace(
+                self.sources.choices, profiles=profiles, replaced_name=reading.names.replaced
+            )
             self._warn_of_unread_variables(directory / ".env", sources, variables, reading.findings)
         return reading
 
@@ -259,99 +327,29 @@ class _Loader:
                 advice = f"add `--env-file {file}` first to keep {', '.join(used)}"
                 findings.ignore(0, "", f"not read, because --env-file replaces it; {advice}", file=file.name)
 
-    def _variables(self, directory: Path, known: Mapping[str, str]) -> Mapping[str, str]:
-        """Return the `known` variables on top of those in the directory's `.env`, or in the files that replace it."""
-        named = self._named_env_files()
-        is_disabled = self.environment.get("COMPOSE_DISABLE_ENV_FILE", "").lower() in {"1", "t", "true"}
-        files = named
-        if not (named or self.options.has_env_files or is_disabled):
-            files = [self._env_file(directory / DEFAULT_FILE)]
-        lines = [self._env_lines(file, is_required=bool(named)) for file in files]
-        if known is self.environment:  # a directory of COMPOSE_FILE comes second, and only adds to the first
-            known = self.sources.choose([file.key for file in files] or [DEFAULT_FILE], known)
-
-        found: dict[str, str] = {}
-        for file, assignments in zip(files, lines, strict=True):
-            with env_errors(file.path, self.budget):
-                values = evaluate(assignments, WatchedVariables(known, self.sources.asked), found, self.budget)
-            found |= {name: value for name, value in values.items() if value is not None}
-        return {**found, **known}
-
-    def _named_env_files(self) -> list[_EnvFile]:
-        """Return the files that replace `.env`. Those of an earlier deploy do, unless the checkout owns a `.env`."""
-        if self.options.has_env_files:
-            return [self._env_file(path) for path in self.options.env_files]
-        if listed := self.environment.get("COMPOSE_ENV_FILES"):
-            return [self._env_file(Path(name)) for name in listed.split(",")]
-        earlier = self.sources.stored.variable_files
-        if earlier == (DEFAULT_FILE,):
-            return []
-        self._env_lines(self._env_file(self._base / DEFAULT_FILE), is_required=False)
-        if DEFAULT_FILE in self.sources.owned:
-            return []
-        self.sources.has_earlier_choice = True
-        return [_EnvFile(self._base / key, key) for key in earlier]
-
-    def _env_file(self, path: Path) -> _EnvFile:
-        return _EnvFile(path, self._key(path.parent.resolve(), path.name))
-
-    def _env_lines(self, file: _EnvFile, *, is_required: bool) -> list[Assignment]:
-        """Return the lines that apply for a file with variables, which the project may have stored."""
-        path, key = file
-        is_required = is_required and key not in self.sources.stored.files
-        text = None
-        with env_errors(path, self.budget):
-            if self._may_read(path, key) and (is_required or path.is_file() or path.is_fifo()):
-                text = read_env_text(path, self._piped(path))
-            return self.sources.read(key, text, self.budget)
-
-    def _piped(self, file: Path) -> bytes | None:
-        """Return what a `.env` that is a named pipe has delivered. A node rejects it instead of waiting."""
-        if self.is_foreign or file.name != DEFAULT_FILE or not file.is_fifo():
-            return None
-        if (pipe := file.resolve()) not in self.options.piped:
-            self.options.piped[pipe] = read_pipe(pipe, SPEC_BYTES_MAX)
-        return self.options.piped[pipe]
-
-    def _key(self, directory: Path, path: str) -> str:
-        """Return the name under which the project stores an env file. It is the same in every checkout."""
-        return posixpath.normpath(posixpath.join(posixpath.relpath(directory, self._base), path))
-
-    def _read_file(self, directory: Path, path: str) -> bytes:
-        """Read a file that a service refers to."""
-        if not self._may_read(directory / path, self._key(directory, path)):
-            raise FileNotFoundError(path)
-        return read_bounded(directory / path, MODULE_BYTES_MAX, "a file referenced by a service")
-
-    def _may_read(self, file: Path, key: str) -> bool:
-        """Raise InvalidRequestError for a file outside the pushed ones, unless a stored copy stands in for it."""
-        try:
-            self._check(file)
-        except InvalidRequestError:
-            if key not in self.sources.stored.files:
-                raise
-            return False
-        return True
-
-    def _content(self, file: Path) -> bytes:
-        self._check(file)
-        if not file.exists():
-            hint = "specify a service.toml, a Compose file or a directory"
-            raise NotFoundError(f"{self._shown(file)} does not exist", hint=hint)
-        try:
-            content = read_bounded(file, SPEC_BYTES_MAX, "a service file")
-        except OSError as error:
-            raise InvalidRequestError(f"cannot read {self._shown(file)}: {error.strerror or error}") from error
+    def _content(self, file: Path, *, is_remembered: bool) -> bytes:
+        key = self._files.key_of(file)
+        content = None
+        if self._files.may_read(file, key) and file.exists():
+            try:
+                content = read_bounded(file, SPEC_BYTES_MAX, "a service file")
+            except OSError as error:
+                raise InvalidRequestError(f"cannot read {self._shown(file)}: {error.strerror or error}") from error
+        if is_remembered:
+            content = self.sources.content(key, content)
+        if content is None:
+            raise self._missing(file)
         if not self.budget.spend(steps=FILE_STEPS + len(str(file)), read_bytes=len(content)):
             raise Findings(self._shown(file), self.budget).over_budget(1)
         return content
 
-    def _check(self, path: Path) -> None:
-        if self.is_foreign:
-            check_inside(path, self.options.fence or self.root)
+    def _missing(self, file: Path) -> NotFoundError:
+        hint = "specify a service.toml, a Compose file or a directory"
+        return NotFoundError(f"{self._shown(file)} does not exist", hint=hint)
 
     def _shown(self, file: Path) -> str:
-        return str(file.relative_to(self.root) if self.root.is_dir() and file.is_relative_to(self.root) else file)
+        roots = (self.root, self.root.resolve()) if self.root.is_dir() else ()
+        return str(next((file.relative_to(root) for root in roots if file.is_relative_to(root)), file))
 
 
 def _present(directory: Path, names: Iterable[str]) -> list[Path]:

@@ -28,7 +28,7 @@ class FileAccess:
     """Reads the files that a spec refers to and stores their content by digest.
 
     `secrets` holds secret values by name; they are never stored as blobs. `variables` are the names and values that
-    come from outside the service file. `key_of` returns the name under which `sources` knows an env file.
+    come from outside the service file. `key_of` returns the name under which `sources` knows a file.
     """
 
     def __init__(
@@ -55,12 +55,19 @@ class FileAccess:
             self.blobs[digest] = content
         return digest
 
-    def load(self, item: Item, path: str, *, is_required: bool = True, is_inline: bool = True) -> bytes | None:
+    def load(
+        self, item: Item, path: str, *, is_required: bool = True, is_inline: bool = True, is_remembered: bool = True
+    ) -> bytes | None:
         """Read `path`, or record a problem on `item` and return None. A missing optional file is not a problem.
 
-        Content that `is_inline` becomes a part of the spec, so it is charged at each use.
+        Content that `is_inline` becomes a part of the spec, so it is charged at each use. If git does not track a
+        file that `is_remembered`, the project stores it, and provides it where it is missing.
         """
+        key = self.key_of(path)
+        is_required = is_required and not (is_remembered and key in self.sources.stored.contents)
         content = self._contents[path] if path in self._contents else self._read(item, path, is_required)
+        if is_remembered:
+            content = self.sources.content(key, content)
         if content is not None and is_inline:
             item.spend(characters=len(content))
         return content

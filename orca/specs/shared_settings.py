@@ -121,7 +121,7 @@ def read_module(section: Section, context: Context, origins: dict[str, Item]) ->
         digest = table.read("digest", lambda item: read_digest(item, context), digest)
         path = table.read("name", Item.text, "")
     elif (text := module.filled_text()) is not None:
-        content = context.files.load(module, text, is_inline=False)
+        content = context.files.load(module, text, is_inline=False, is_remembered=False)
         path = text.replace("\\", "/").rsplit("/", 1)[-1]
         if content is not None:
             digest = context.files.keep(content)

@@ -27,7 +27,7 @@ def read_digest(item: Item, context: Context) -> BlobDigest | None:
     digest = BlobDigest(text)
     if context.directory is None:
         return digest
-    content = context.files.load(item, blob_path(digest), is_required=False, is_inline=False)
+    content = context.files.load(item, blob_path(digest), is_required=False, is_inline=False, is_remembered=False)
     if content is not None and context.files.keep(content) != digest:
         item.refuse(
             f"{blob_path(digest)} does not match its digest", "the unchanged file, or a path instead of a digest"

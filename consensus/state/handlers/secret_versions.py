@@ -25,7 +25,7 @@ from orca.model.core_api_view import RolloutState
 from orca.model.ids import SecretId, StateRevision
 from orca.model.job_derivation import is_run
 from orca.model.secrets import secrets_of, split_secret_id
-from orca.model.sources.variables import SECRET_SUFFIX
+from orca.model.sources.variables import SECRET_SUFFIX, STORED_BYTES_MAX
 
 SECRETS_MAX: Final = 10_000
 CIPHERTEXT_BYTES_MIN: Final = 12 + 16
@@ -67,11 +67,14 @@ def check_entry(state: ClusterState, entry: EncryptedEntry) -> None:
     if not slash:
         raise CommandRejected("invalid_request", f"invalid secret ID {entry.secret}: expected <project>/<name>")
     require_data_key(state, entry.key_version)
-    if not CIPHERTEXT_BYTES_MIN <= len(entry.ciphertext) <= CIPHERTEXT_BYTES_MAX:
+    bytes_max = CIPHERTEXT_BYTES_MAX
+    if state.schema >= SchemaGate.REMEMBERED_INPUTS and entry.secret.endswith(SECRET_SUFFIX):
+        bytes_max = STORED_BYTES_MAX + CIPHERTEXT_BYTES_MIN
+    if not CIPHERTEXT_BYTES_MIN <= len(entry.ciphertext) <= bytes_max:
         raise CommandRejected(
             "invalid_request",
             f"{entry.secret} has {len(entry.ciphertext)} encrypted bytes; must be {CIPHERTEXT_BYTES_MIN} to "
-            f"{CIPHERTEXT_BYTES_MAX}",
+            f"{bytes_max}",
         )
 
 

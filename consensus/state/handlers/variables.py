@@ -14,6 +14,7 @@ from consensus.state.cluster import ClusterState
 from consensus.state.handlers.secret_versions import make_present
 from consensus.state.records import SecretPin
 from consensus.state.releases import services_of
+from consensus.state.schema_gates import SchemaGate
 from orca.model.core_api_view import ChangeAction, ServiceChange
 from orca.model.ids import ProjectName, SecretId
 from orca.model.sources.variables import variables_secret
@@ -23,6 +24,8 @@ def pin_variables(
     state: ClusterState, changes: Sequence[ServiceChange], carried: Collection[SecretId], outgoing: Sequence[SecretPin]
 ) -> None:
     """Pin the revisions that a deploy has made. `outgoing` are the versions that its `carried` secrets replace."""
+    if state.schema >= SchemaGate.REMEMBERED_INPUTS and all(one.action is ChangeAction.NOTHING for one in changes):
+        _pin_running_release(state, changes, outgoing)
     for change in changes:
         if change.action is ChangeAction.NOTHING:
             continue
@@ -38,6 +41,19 @@ def pin_variables(
             # Going back must not also undo what was stored while the earlier revision ran.
             revisions[-2] = replace(revisions[-2], variables=replaced)
         state.services[record.id] = replace(record, revisions=tuple(revisions))
+
+
+def _pin_running_release(state: ClusterState, changes: Sequence[ServiceChange], outgoing: Sequence[SecretPin]) -> None:
+    """Move the running release to the variables of a deploy that has changed no service, such as one from a clone.
+
+    Otherwise no revision would have them, and a rollback of that release would leave them in place.
+    """
+    for change in changes:
+        record = state.services[change.service]
+        pin = record.current.variables
+        if pin is not None and pin in outgoing:
+            current = replace(record.current, variables=state.secrets[pin.secret].pin)
+            state.services[record.id] = replace(record, revisions=(*record.revisions[:-1], current))
 
 
 def return_variables(state: ClusterState, project: ProjectName, *, is_restore: bool = False) -> None:

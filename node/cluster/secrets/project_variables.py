@@ -1,5 +1,6 @@
 """Encrypt and decrypt the variables that a project has stored. Only a node with the data key can."""
 
+import hashlib
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -11,15 +12,23 @@ from msgspec.structs import replace
 from consensus.state.commands import EncryptedEntry, PutSecrets, PutServices
 from consensus.state.records import ServiceRecord
 from consensus.state.releases import services_of
+from consensus.state.schema_gates import SchemaGate
 from node.cluster.secrets.encryption_interface import Vault
 from node.core.credential_masking import MASK
 from node.core.proposer import Proposer
 from orca.errors import InvalidRequestError, PayloadTooLargeError
-from orca.model.ids import ProjectName, StateRevision
+from orca.model.ids import ProjectName, SecretId, StateRevision
 from orca.model.image_pin import without_pin
 from orca.model.roles_and_ca_states import Author
-from orca.model.secrets import SECRET_BYTES_MAX, SECRET_NAME, is_internal, split_secret_id
-from orca.model.sources.variables import ProjectVariables, SetVariablesRequest, VariablesReply, variables_secret
+from orca.model.secrets import SECRET_NAME, is_internal, split_secret_id
+from orca.model.sources.variables import (
+    EARLIER_BYTES_MAX,
+    STORED_BYTES_MAX,
+    ProjectVariables,
+    SetVariablesRequest,
+    VariablesReply,
+    variables_secret,
+)
 
 _COMMIT_NOTE: Final = re.compile(r"[0-9a-f]{7,64} .*")
 """The note of a push or a webhook. Earlier releases have recorded nothing else that tells their deploys apart."""
@@ -36,7 +45,8 @@ class VariableStore:
         """Return what a deploy of `project` needs to know before it reads its files."""
         state = self.proposer.state
         variables, version = self._present(project)
-        own = (secret for secret in state.secrets if secret.startswith(f"{project}/") and not is_internal(secret))
+        own = [secret for secret in state.secrets if secret.startswith(f"{project}/") and not is_internal(secret)]
+        readable = [] if is_masked else own  # a deployer can read each of them through a service
         return VariablesReply(
             variables=variables.masked(MASK) if is_masked else variables,
             version=version,
@@ -44,7 +54,18 @@ class VariableStore:
             can_store=True,
             secrets=tuple(sorted(split_secret_id(secret)[1] for secret in own)),
             from_git=tuple(record.id for record in services_of(state, project) if _is_from_git(record)),
+            can_store_files=True,
+            bytes_max=self._bytes_max,
+            secret_digests={split_secret_id(secret)[1]: self._digest(secret) for secret in readable},
         )
+
+    @property
+    def _bytes_max(self) -> int:
+        return STORED_BYTES_MAX if self.proposer.state.schema >= SchemaGate.REMEMBERED_INPUTS else EARLIER_BYTES_MAX
+
+    def _digest(self, secret: SecretId) -> str:
+        record = self.proposer.state.secrets[secret]
+        return hashlib.sha256(self.vault.open(record.id, record.key_version, record.ciphertext)).hexdigest()
 
     async def write(self, project: ProjectName, request: SetVariablesRequest, by: Author) -> None:
         """Replace the variables of `project` without a deploy. Raises OrcaError."""
@@ -74,9 +95,9 @@ class VariableStore:
         if not SECRET_NAME.fullmatch(project):
             raise InvalidRequestError(f"invalid project name {project[:80]!r}")
         content = msgspec.json.encode(variables)
-        if len(content) > SECRET_BYTES_MAX:
+        if len(content) > self._bytes_max:
             raise PayloadTooLargeError(
-                f"the variables of {project} have {len(content)} bytes; the limit is {SECRET_BYTES_MAX}"
+                f"the variables of {project} have {len(content)} bytes; the limit is {self._bytes_max}"
             )
         key_version, ciphertext = self.vault.seal(variables_secret(project), content)
         return EncryptedEntry(secret=variables_secret(project), key_version=key_version, ciphertext=ciphertext)

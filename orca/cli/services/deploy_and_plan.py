@@ -22,7 +22,8 @@ EXIT_CHANGES: Final = 10
 _FILES: Final = (
     "PATH (default: .) is a service.toml, a Compose file, a directory that contains one of them or "
     "services/<project>/service.toml, or - for standard input. In a directory, compose.override.yaml and the COMPOSE_* "
-    "variables of .env apply as in Docker Compose."
+    "variables of .env apply as in Docker Compose. The project remembers -f, --profile, --env-file and the untracked "
+    "files that it needs, for later deploys and pushes."
 )
 
 
@@ -47,6 +48,12 @@ def _file_options() -> tuple[click.Parameter, ...]:
             multiple=True,
             metavar="FILE",
             help="Variables to use instead of .env (repeatable).",
+        ),
+        option(
+            "--forget",
+            multiple=True,
+            metavar="WHAT",
+            help="Stop using the remembered option file, profile or env-file, or an untracked file (repeatable).",
         ),
         option("--prune", is_flag=True, help="Remove services of these projects that are not in the files."),
         option("--data-from", metavar="PROJECT", help="Make this new project a preview, with that project's data."),
@@ -174,6 +181,7 @@ async def _load(
         shell=dict(session.console.environ),
         prune=prune,
         compose_files=tuple(values["compose_files"]),
+        forget=tuple(values["forget"]),
         compose=ComposeOptions(name=values["project_name"], has_env_files=bool(env_files), env_files=env_files),
     )
     confirm = None if values.get("is_sure") else partial(_confirm_upload, session.console)

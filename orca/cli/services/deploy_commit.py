@@ -43,6 +43,12 @@ def check_services(given: DeployInput, project: ProjectName, tree: Path) -> None
     for spec in given.specs:
         for mount in spec.mounts:
             if mount.kind is MountKind.BIND and Path(mount.source).is_relative_to(tree):
+                if not os.path.lexists(mount.source):
+                    raise InvalidRequestError(
+                        f"{display_name(spec.id)} mounts {Path(mount.source).relative_to(tree)}, "
+                        "which is not in the commit, and which the project does not remember",
+                        hint="commit it; or if it is a single file, run `orca deploy` once where it is",
+                    )
                 raise InvalidRequestError(
                     f"{display_name(spec.id)} mounts {Path(mount.source).relative_to(tree)} from the repository, "
                     "which is deleted after the push",

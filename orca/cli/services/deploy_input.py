@@ -7,7 +7,8 @@ from pathlib import Path
 import trio
 from msgspec.structs import replace
 
-from orca.cli.services.deploy_variables import StoredVariables, committed_text
+from orca.cli.services.checkouts import checkout_at
+from orca.cli.services.deploy_variables import StoredVariables
 from orca.cli.services.service_files import FileOptions, LoadedInput, fence_of, load_input
 from orca.cli.services.unstored_variables import check_nothing_is_reset
 from orca.client import NodeClient
@@ -20,6 +21,7 @@ from orca.specs.budget import Budget
 from orca.specs.compose_project_name import NAME_VARIABLE
 from orca.specs.error_collector import is_over_budget
 from orca.specs.unread_files import read_service_names
+from orca.tracked_files import TrackedFiles
 
 # Reading stdin or a pipe can block forever; Ctrl-C must not wait for it.
 _in_thread = partial(trio.to_thread.run_sync, abandon_on_cancel=True)
@@ -32,9 +34,9 @@ async def load_for_cluster(
 
     Without `upload`, relative binds keep their local paths.
     """
-    stored = StoredVariables(client)
-    # Many services may name one env file, and git need not be asked for each.
-    compose = replace(options.compose, stored_of=stored.of, committed_text=cache(committed_text))
+    stored = StoredVariables(client, options.forget)
+    checkouts = cache(partial(checkout_at, tracked=TrackedFiles()))
+    compose = replace(options.compose, stored_of=stored.of, checkout_at=checkouts)
     options = replace(options, compose=compose)
     loaded = await _load_as_deployed(client, paths, options)
     given = stored.complete(loaded)

@@ -19,7 +19,7 @@ _SCOPE: Final = (
 )
 _STORED: Final = (
     option("--env", "is_variable", is_flag=True, help="Change the project's stored variables instead of secrets."),
-    option("--env-file", metavar="PATH", help="Change its stored copy of this env file, such as web.env."),
+    option("--env-file", metavar="PATH", help="Change the variables of this env file, such as web.env."),
 )
 
 secrets_command = CommandGroup(
@@ -28,8 +28,8 @@ secrets_command = CommandGroup(
     more=(
         'NAME is a name or PROJECT/NAME. Use a secret as "${secrets.NAME}" in env, or mount it with '
         'files."/run/secrets/x" = { secret = "NAME" }. Changing a secret replaces the replicas that use it.\n\n'
-        "A project also stores the .env and env files of its last deploy, for a push or a checkout that lacks them. "
-        "A change with --env or --env-file takes effect at the next deploy."
+        "A project also remembers the env files that git does not track, for a push or a checkout that lacks them. "
+        "A value set with --env or --env-file wins over that of any file, from the next deploy until you remove it."
     ),
 )
 
@@ -43,7 +43,7 @@ secrets_command = CommandGroup(
 async def _ls(session: Session, project: str | None, for_cluster: bool) -> None:
     """List secrets and the services that use them, without values.
 
-    With --project, also list its stored variables.
+    With --project, also list its stored variables, options and files.
     """
     from orca.cli.services.variable_commands import show_variables, with_variables
     from orca.model.ids import ProjectName

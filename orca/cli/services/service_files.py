@@ -8,6 +8,7 @@ from typing import Final
 
 import msgspec
 
+from orca.cli.services.mounted_files import remember_shipped_files, remembered_bundles
 from orca.commands.config_bundles import check_sources, ship_config
 from orca.commands.deploy import DeployInput, join_inputs
 from orca.errors import InvalidRequestError, InvalidSpecError, Problem
@@ -32,7 +33,8 @@ class FileOptions(msgspec.Struct, frozen=True, kw_only=True):
 
     `is_foreign` marks untrusted files, which may not refer to anything outside their directory. `compose_files` are
     merged into one project, like those of `docker compose -f`. With `prune`, they cannot rely on deployed services.
-    With `compose.env_files`, `environment` includes their values, and `shell` is the part without them.
+    With `compose.env_files`, `environment` includes their values, and `shell` is the part without them. `forget`
+    names what the projects no longer remember.
     """
 
     project: ProjectName | None = None
@@ -42,6 +44,7 @@ class FileOptions(msgspec.Struct, frozen=True, kw_only=True):
     is_foreign: bool = False
     prune: bool = False
     compose_files: tuple[str, ...] = ()
+    forget: tuple[str, ...] = ()
     compose: ComposeOptions = msgspec.field(default_factory=ComposeOptions)
 
 
@@ -131,8 +134,10 @@ def _combine(loaded: Mapping[tuple[str, ...], LoadedFile], *, checkout: Path | N
     given = msgspec.structs.replace(given, warnings=warnings)
     binds = [bind for one in loaded.values() for bind in one.relative_binds]
     check_sources(given.specs, [path for one in loaded.values() for path in one.sources])
+    given = ship_config(given, binds, checkout=checkout, remembered=remembered_bundles(loaded.values(), checkout))
+    remember_shipped_files(loaded.values(), given, checkout)
     return LoadedInput(
-        given=ship_config(given, binds, checkout=checkout),
+        given=given,
         projects=tuple(dict.fromkeys(one.names for one in loaded.values() if one.names is not None)),
         unread=tuple(dict.fromkeys(file for found in unread.values() for file in found)),
         disabled=frozenset(service for one in loaded.values() for service in one.disabled),

@@ -76,7 +76,7 @@ async def check_nothing_is_reset(
 def _from_env_files(sources: VariableSources, changed: set[_Setting], wanted: Mapping[_Setting, Any]) -> Iterator[str]:
     """Yield the changed variables of containers that an env file may have given another value than its commit does."""
     files = [key for key in sources.of_services if key not in sources.stored.files]
-    committed = {name for key in files for name in sources.not_owned.get(key, ())}
+    committed = {name for key in files for name in sources.defined.get(key, ())}
     for setting in changed if files else ():
         if setting[1] == "env" and (setting[2] in committed or setting not in wanted):
             yield setting[2]

@@ -13,28 +13,54 @@ from orca.model.ids import ProjectName, SecretId
 from orca.model.secret_view import SecretsReply
 from orca.model.secrets import split_secret_id
 from orca.model.sources.variables import SetVariablesRequest
+from orca.specs.remembered_inputs import options_of
 
 _NAME: Final = re.compile(r"[\w.\-\[\]]+")
 
 
 class SecretsListing(SecretsReply, frozen=True, kw_only=True):
-    """A project's secrets, and the names of its stored `variables`, each with the files that define it."""
+    """A project's secrets, and the names of its stored `variables`, each with the files that define it.
+
+    `by_hand` are those that were set by hand. `options` and `files` are the others that the project remembers.
+    """
 
     variables: dict[str, list[str]]
+    by_hand: list[str]
+    options: list[str]
+    files: list[str]
 
 
 async def with_variables(client: NodeClient, project: ProjectName, reply: SecretsReply) -> SecretsListing:
     """Add the project's stored variables to `reply`."""
-    names = (await client.about_sources.variables(project)).variables.names()
-    return SecretsListing(observation=reply.observation, secrets=reply.secrets, variables=dict(sorted(names.items())))
+    stored = (await client.about_sources.variables(project)).variables
+    return SecretsListing(
+        observation=reply.observation,
+        secrets=reply.secrets,
+        variables=dict(sorted(stored.names().items())),
+        by_hand=sorted({line.name for _, line in stored.lines_by_hand()}),
+        options=options_of(stored),
+        files=sorted(stored.contents),
+    )
 
 
 def show_variables(listing: SecretsListing, console: Console) -> None:
-    """Print the table of the stored variables, if there are any."""
-    rows = [[clean(name), clean(", ".join(files)) or "the shell"] for name, files in listing.variables.items()]
-    if rows and not console.as_json:
+    """Print what the project remembers, if anything."""
+    if console.as_json:
+        return
+    rows = []
+    for name, files in listing.variables.items():
+        origin = ", ".join(files) or "the shell"
+        rows.append([clean(name), clean(f"{origin} (set by hand)" if name in listing.by_hand else origin)])
+    if rows:
         console.line("")
         console.table((Column("STORED VARIABLE"), Column("FROM", shrinks_to=10)), rows)
+
+    if listing.options or listing.files:
+        console.line("")
+    if listing.options:
+        console.line(clean(f"remembered options: {' '.join(listing.options)}"))
+    if listing.files:
+        console.line(clean(f"remembered files: {', '.join(listing.files)}"))
 
 
 async def change_variables(
@@ -47,20 +73,15 @@ async def change_variables(
         raise ForbiddenError("permission denied: changing variables needs the deployer role")
 
     variables = stored.variables
-    paths = variables.variable_files if env_file is None else (posixpath.normpath(env_file),)
+    key = None if env_file is None else posixpath.normpath(env_file)
+    where = key or ", ".join(variables.variable_files)
     for name, value in changes.items():
-        if value is not None:
-            variables = variables.changed(paths[-1], {name: value})
-            continue
-        without = variables
-        for path in paths:
-            without = without.changed(path, {name: None})
-        if without.names().get(name) == variables.names().get(name):
-            where = ", ".join(paths)
+        changed = variables.without_value(name, key) if value is None else variables.with_value(name, value, key)
+        if value is None and changed == variables:
             raise NotFoundError(
                 f"{project} has no stored variable {name} in {where}", hint=f"see `orca secrets ls --project {project}`"
             )
-        variables = without
+        variables = changed
 
     request = SetVariablesRequest(variables=variables, version=stored.version)
     reply = await client.about_sources.set_variables(project, request)
@@ -68,8 +89,8 @@ async def change_variables(
         console.data(reply)
         return
     for name, value in changes.items():
-        console.line(clean(f"{project}/{name} {'removed from' if value is None else 'set in'} {paths[-1]}"), "green")
-    console.line("this takes effect at the next push, webhook or deploy from a checkout without that file")
+        console.line(clean(f"{project}/{name} {'removed from' if value is None else 'set in'} {where}"), "green")
+    console.line("this takes effect at the next deploy, push or webhook")
 
 
 def _checked(values: Mapping[SecretId, bytes | None]) -> tuple[ProjectName, dict[str, str | None]]:

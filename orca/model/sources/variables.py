@@ -1,10 +1,13 @@
-"""The variables and env files that a project keeps for deploys from a place that lacks them.
+"""What a project remembers of its deploys' inputs: variables, untracked files, and the choice of Compose files.
 
 They are stored as one secret, which no service can refer to. `orca.specs.stored_variables` applies them.
+
+Release 0.6.0 reads the same secret, and drops the fields that it does not know. That is why values set by hand are
+marked lines of a file: while a cluster is upgraded, a node of that release can lose the mark, but not the value.
 """
 
 import enum
-from collections.abc import Mapping
+from collections.abc import Collection, Iterator
 from typing import Final
 
 import msgspec
@@ -14,6 +17,10 @@ from orca.model.ids import ProjectName, RequestId, SecretId, ServiceId, StateRev
 
 SECRET_SUFFIX: Final = "/.variables"  # noqa: S105 - a name
 DEFAULT_FILE: Final = ".env"
+STORED_BYTES_MAX: Final = 2 * 2**20
+"""The limit of the encoded secret. It is half of what one Raft entry holds, which leaves the rest to the specs."""
+EARLIER_BYTES_MAX: Final = 128 * 2**10
+"""The limit until every node is upgraded from release 0.6.0."""
 
 
 def variables_secret(project: ProjectName) -> SecretId:
@@ -22,36 +29,93 @@ def variables_secret(project: ProjectName) -> SecretId:
 
 
 class LineKind(enum.Enum):
-    """How a line of a checkout's env file compares with the same file in git."""
+    """How release 0.6.0 stored the lines of a tracked file that had uncommitted edits. Other lines are all own."""
 
     OWN = "own"
-    COMMITTED = "committed"  # a later commit may change its value
-    REMOVED = "removed"  # only git has it
+    COMMITTED = "committed"  # git has the value
+    REMOVED = "removed"  # only git has the line
+
+
+class HandScope(enum.Enum):
+    """Where a value that was set by hand applies."""
+
+    FILE = "file"
+    PROJECT = "project"  # in `.env` and in the files of `--env-file`, whichever a deploy uses
 
 
 class Definition(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A line of an env file. Only an own line has a `template`, its value before interpolation, unless it is bare."""
+    """A line of an env file. `template` is its value before interpolation, and None for a bare name."""
 
     name: str
     template: str | None = None
     kind: LineKind = LineKind.OWN
+    by_hand: HandScope | None = None
 
     def __repr__(self) -> str:
         return f"Definition({self.name})"
 
 
-class ProjectVariables(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """What git does not have of a project's env `files`, by their path from the project's directory.
+class RememberedFile(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """An untracked file. A mounted one has the `mode` and `owner` that it was shipped with.
 
-    `environment` has the values that came from the shell. As in Compose, they take precedence over the
-    `variable_files`, which are `.env` or those of `--env-file`. `is_complete` means that a deploy has stored all that
-    it used.
+    `is_ignored` means that git ignores it, so it is not merely waiting for its first commit.
+    """
+
+    content: bytes
+    mode: int = 0o644
+    owner: tuple[int, int] | None = None
+    is_ignored: bool = False
+
+    def __repr__(self) -> str:
+        return f"RememberedFile({len(self.content)} bytes)"
+
+
+class TrackedValue(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """Digests of a line of a tracked env file, as it was `deployed` and as it was `committed`. Empty means absent.
+
+    If they differ, `editor` is the checkout that had the edit.
+    """
+
+    deployed: str = ""
+    committed: str = ""
+    editor: str = ""
+    is_credential: bool = False
+
+
+class Choices(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The options of a deploy. `files` are those of `-f`, relative to the `directory` of the first in its repository.
+
+    `replaced_name` is the name in the files that `-p` has replaced with that of the project.
+    """
+
+    files: tuple[str, ...] = ()
+    directory: str = "."
+    profiles: tuple[str, ...] = ()
+    replaced_name: str = ""
+
+
+class ProjectVariables(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """What a project remembers. A file's key is its path from the project's directory.
+
+    `files` has the lines of the untracked env files, and the values that were set by hand. `contents` has every
+    untracked file whole. `environment` has the values that came from the shell. As in Compose, they take precedence
+    over the `variable_files`, which are `.env` or those of `--env-file`. `is_complete` means that a deploy has stored
+    all that it used.
+
+    The rest only tells a slip from an ordinary release. `tracked` describes the tracked env files of the last deploy.
+    `senders` has the checkouts that hold each file, or each `$NAME` from the shell, as it is stored. `first_checkout`
+    is the one that has set the project up.
     """
 
     environment: dict[str, str] = {}
     files: dict[str, tuple[Definition, ...]] = {}
     variable_files: tuple[str, ...] = (DEFAULT_FILE,)
     is_complete: bool = False
+    contents: dict[str, RememberedFile] = {}
+    choices: Choices = Choices()
+    tracked: dict[str, dict[str, TrackedValue]] = {}
+    senders: dict[str, tuple[str, ...]] = {}
+    first_checkout: str = ""
 
     def __repr__(self) -> str:
         return f"ProjectVariables({sorted(self.environment)}, files {sorted(self.files)})"
@@ -59,31 +123,70 @@ class ProjectVariables(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=
     def names(self) -> dict[str, list[str]]:
         """Return the files that define each name. A value from the shell alone has none."""
         found: dict[str, list[str]] = {name: [] for name in self.environment}
-        for path, definitions in self.files.items():
-            for name in dict.fromkeys(one.name for one in definitions if one.template is not None):
-                found.setdefault(name, []).append(path)
+        for key, lines in self.files.items():
+            for name in dict.fromkeys(line.name for line in lines if line.template is not None):
+                found.setdefault(name, []).append(key)
         return found
 
-    def masked(self, mask: str) -> "ProjectVariables":
-        """Return the same names, with `mask` as every value."""
-        files = {}
-        for path, definitions in self.files.items():
-            files[path] = tuple(one if one.template is None else replace(one, template=mask) for one in definitions)
-        return replace(self, environment=dict.fromkeys(self.environment, mask), files=files)
+    def remembered_lines(self, key: str) -> list[Definition]:
+        """Return the lines of the untracked env file `key`."""
+        return [line for line in self.files.get(key, ()) if line.by_hand is None and line.kind is LineKind.OWN]
 
-    def changed(self, path: str, values: Mapping[str, str | None]) -> "ProjectVariables":
-        """Return the result of setting `values` in the file `path`. None removes a name."""
-        environment = dict(self.environment)
-        definitions = list(self.files.get(path, ()))
-        for name, value in values.items():
-            # A line keeps its place, and a new one comes first, because other lines may refer to it.
-            place = next((index for index, one in enumerate(definitions) if one.name == name), 0)
-            definitions = [one for one in definitions if one.name != name]
-            if value is not None:
-                definitions.insert(place, Definition(name=name, template=literal(value)))
-            if path in self.variable_files:
-                environment.pop(name, None)
-        return replace(self, environment=environment, files={**self.files, path: tuple(definitions)})
+    def lines_by_hand(self) -> Iterator[tuple[str, Definition]]:
+        """Yield each value that was set by hand, with the key of its file."""
+        for key, lines in self.files.items():
+            yield from ((key, line) for line in lines if line.by_hand is not None)
+
+    def masked(self, mask: str) -> "ProjectVariables":
+        """Return the same names and choices, with `mask` as every value, and nothing that could confirm a guess."""
+        files = {}
+        for key, lines in self.files.items():
+            files[key] = tuple(line if line.template is None else replace(line, template=mask) for line in lines)
+        return ProjectVariables(
+            environment=dict.fromkeys(self.environment, mask),
+            files=files,
+            variable_files=self.variable_files,
+            is_complete=self.is_complete,
+            contents=dict.fromkeys(self.contents, RememberedFile(content=b"")),
+            choices=self.choices,
+        )
+
+    def with_value(self, name: str, value: str, key: str | None = None) -> "ProjectVariables":
+        """Return the result of setting a value by hand in the file `key`, or else for the project."""
+        scope = HandScope.PROJECT if key is None else HandScope.FILE
+        changed = self._without_lines(name, self._keys_of(name, key), is_by_hand=True)
+        key = key or self.variable_files[-1]
+        lines = (*changed.files.get(key, ()), Definition(name=name, template=literal(value), by_hand=scope))
+        environment = self._environment_without(name, [key])
+        return replace(changed, environment=environment, files={**changed.files, key: lines})
+
+    def without_value(self, name: str, key: str | None = None) -> "ProjectVariables":
+        """Return the result of removing the value that was set by hand, or if there is none, the remembered one."""
+        keys = self._keys_of(name, key)
+        changed = self._without_lines(name, keys, is_by_hand=True)
+        if changed == self:
+            changed = self._without_lines(name, keys, is_by_hand=False)
+        return replace(changed, environment=self._environment_without(name, keys))
+
+    def _keys_of(self, name: str, key: str | None) -> set[str]:
+        """Return the files in which a change of `name` in the file `key`, or in the project, takes effect."""
+        keys = set(self.variable_files) if key is None else {key}
+        if not keys.isdisjoint(self.variable_files):
+            for found, line in self.lines_by_hand():
+                if line.name == name and line.by_hand is HandScope.PROJECT:
+                    keys.add(found)
+        return keys
+
+    def _without_lines(self, name: str, keys: Collection[str], *, is_by_hand: bool) -> "ProjectVariables":
+        files = dict(self.files)
+        for key in sorted(files.keys() & keys):
+            files[key] = tuple(line for line in files[key] if (line.name, bool(line.by_hand)) != (name, is_by_hand))
+        return replace(self, files=files)
+
+    def _environment_without(self, name: str, keys: Collection[str]) -> dict[str, str]:
+        if set(keys).isdisjoint(self.variable_files):
+            return self.environment
+        return {other: value for other, value in self.environment.items() if other != name}
 
 
 def literal(value: str) -> str:
@@ -94,8 +197,9 @@ def literal(value: str) -> str:
 class VariablesReply(msgspec.Struct, frozen=True, kw_only=True):
     """The stored variables of a project. A viewer gets the names alone, and `is_masked`.
 
-    `version` is 0 if there are none. `can_store` is true in every response. `secrets` are the names of the
-    project's secrets. `from_git` are the services that only pushes and webhooks have deployed.
+    `version` is 0 if there are none. `can_store` is true in every response, and `can_store_files` in all but those of
+    release 0.6.0. `secrets` are the names of the project's secrets, and a deployer gets their SHA-256 in
+    `secret_digests`. `from_git` are the services that only pushes and webhooks have deployed.
     """
 
     variables: ProjectVariables = ProjectVariables()
@@ -104,6 +208,9 @@ class VariablesReply(msgspec.Struct, frozen=True, kw_only=True):
     can_store: bool = False
     secrets: tuple[str, ...] = ()
     from_git: tuple[ServiceId, ...] = ()
+    can_store_files: bool = False
+    bytes_max: int = EARLIER_BYTES_MAX
+    secret_digests: dict[str, str] = {}
 
 
 class SetVariablesRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):

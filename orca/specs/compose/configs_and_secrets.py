@@ -69,11 +69,13 @@ def _secret_file(path: str, name: str, definition: Item, context: Context) -> Fi
             table = Section(external, ("name",), allows_extensions=True)
         return FileSpec(target=path, secret=table.read("name", Item.filled_text, name))
     if name in context.files.sources.secrets and _is_absent(definition, context):
-        context.files.sources.borrowed_secrets.add(name)
+        context.files.sources.borrowed[f"secret {name}"] = None
         return FileSpec(target=path, secret=name)
-    content = _content(definition, context)
+    content = _content(definition, context, is_secret=True)
     if content is None:
         return None
+    if file := text_at(definition.node, "file"):
+        context.files.sources.note_secret(context.files.key_of(file), name, content)
     context.files.secrets[name] = content
     return FileSpec(target=path, secret=name)
 
@@ -81,7 +83,7 @@ def _secret_file(path: str, name: str, definition: Item, context: Context) -> Fi
 def _is_absent(definition: Item, context: Context) -> bool:
     """Return whether the file or the variable that has the value of a secret is not here."""
     if path := text_at(definition.node, "file"):
-        return context.files.load(definition, path, is_required=False, is_inline=False) is None
+        return context.files.load(definition, path, is_required=False, is_inline=False, is_remembered=False) is None
     variable = text_at(definition.node, "environment")
     return bool(variable) and variable not in context.environment
 
@@ -92,7 +94,7 @@ def _external(definition: Item) -> Item | None:
     return item if item is not None and item.node.value is not None and (item.is_table or item.boolean()) else None
 
 
-def _content(definition: Item, context: Context) -> bytes | None:
+def _content(definition: Item, context: Context, *, is_secret: bool = False) -> bytes | None:
     """Return the content of a top-level config or secret, or None after recording a problem."""
     refused = dict.fromkeys(("external", "driver", "template_driver"), "provide it with file, content or environment")
     ignored = dict.fromkeys(("name", "labels"), "ignored: the content is stored by its hash")
@@ -105,7 +107,7 @@ def _content(definition: Item, context: Context) -> bytes | None:
             definition.refuse("the content is missing", "file: ./path, content: text or environment: NAME")
         return None
     if source is table.get("file"):
-        return context.files.load(source, text, is_inline=False)
+        return context.files.load(source, text, is_inline=False, is_remembered=not is_secret)
     if source is table.get("content"):
         return text.encode()
     if text not in context.environment:

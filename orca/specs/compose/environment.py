@@ -5,6 +5,7 @@ from collections import ChainMap
 from collections.abc import Mapping, MutableMapping
 from typing import cast
 
+from orca.model.sources.variables import DEFAULT_FILE
 from orca.specs.compose.name_value_lists import read_pairs
 from orca.specs.env_file import EnvTextError, decode_env, evaluate
 from orca.specs.error_collector import shown
@@ -56,8 +57,10 @@ def read_env_file(
 ) -> dict[str, str]:
     """Read the env file that `item` names. For `variables` and `earlier`, see `parse_env`."""
     sources, key = context.files.sources, context.files.key_of(path)
+    if is_required and key != DEFAULT_FILE:  # every developer has a `.env`
+        sources.required.add(key)
     is_required = is_required and key not in sources.stored.files
-    content = context.files.load(item, path, is_required=is_required, is_inline=False)
+    content = context.files.load(item, path, is_required=is_required, is_inline=False, is_remembered=False)
     if content is not None and len(content) > SPEC_BYTES_MAX:
         item.refuse(f"file {shown(path)} is too large", "at most 1 MiB")
         return {}

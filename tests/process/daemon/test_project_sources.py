@@ -99,7 +99,7 @@ def test_push_and_second_checkout_use_the_stored_variables_and_say_so(project):
     assert project.spec["env"] == PRODUCTION
 
     for said in (project.push().good(), project.deploy(cwd=project.clone())):
-        assert f"using what {project.name} has stored, because it is not here: .env, ADMIN_PASSWORD" in said
+        assert f"using what {project.name} has stored, because it is not here: .env;" in said
         assert "made-up-key" not in said
     assert project.revision == 1
 
@@ -113,7 +113,7 @@ def test_push_and_second_checkout_use_the_stored_variables_and_say_so(project):
 
     # A checkout that has the file behaves as in Compose.
     project.repository.write({".env": "SECRET_KEY=another-key-456\n"})
-    assert "has stored: ADMIN_PASSWORD, DATABASE_URL, SECRET_KEY" in project.deploy()
+    project.deploy()
     assert project.spec["env"]["ADMIN_PASSWORD"] == "admin"
 
     stored = b"".join(file.read_bytes() for file in project.node.data.rglob("*") if file.is_file())
@@ -129,7 +129,7 @@ def test_env_files_secret_files_and_the_shell_are_remembered(project, monkeypatc
         shell.setenv("PERSONAL_TOKEN", "not-for-the-cluster")
         project.deploy("--env-file", "prod.env")
 
-    assert "prod.env, web.env, local.env, ADMIN_PASSWORD" in project.push().good()
+    assert "--env-file prod.env, prod.env, web.env, local.env, secret db, LEVEL" in project.push().good()
     assert "secret db" in project.deploy(cwd=project.clone())
     assert project.revision == 1
     assert project.spec["env"] == PRODUCTION | {"LEVEL": "debug", "SMTP": "made-up-key-123", "A": "1"}
@@ -145,17 +145,22 @@ def test_env_files_secret_files_and_the_shell_are_remembered(project, monkeypatc
     assert [secret["id"] for secret in listed["secrets"]] == [f"{project.name}/db"]
 
 
-def test_commit_changes_its_own_env_file_but_not_what_was_edited_in_it(project):
-    project.repository.commit({".gitignore": "", ".env": "SECRET_KEY=dev\nLEVEL=warning\nADMIN_PASSWORD=dev\n"})
-    project.repository.write({".env": "SECRET_KEY=made-up-key-123\nLEVEL=warning\n"})
-    project.deploy()
-    project.repository.commit({".env": "SECRET_KEY=dev\nLEVEL=error\nADMIN_PASSWORD=dev\n"})
+def test_push_keeps_the_compose_files_and_the_mounted_env_file_and_a_rollback_keeps_the_earlier_ones(project):
+    mount = '    volumes: ["./.env:/app/.env:ro"]\n'
+    modes = {
+        f"compose.{mode}.yaml": f"services: {{web: {{environment: {{MODE: {mode}}}}}}}" for mode in ("override", "prod")
+    }
+    project.repository.commit({"compose.yaml": f"name: shop\n{SHOP}{mount}", **modes})
+    project.repository.write({".env": DOT_ENV + "#" * 600_000})
+    project.deploy("-f", "compose.yaml", "-f", "compose.prod.yaml")
+    assert "-f compose.yaml, -f compose.prod.yaml" in project.push().good()
+    assert project.revision == 1
+
+    project.deploy("--forget", "file")
+    assert project.spec["env"]["MODE"] == "override"
+    project.orca("rollback", project.name, "--yes").good()
     project.push().good()
-    assert [project.spec["env"][name] for name in ("SECRET_KEY", "LEVEL", "ADMIN_PASSWORD")] == [
-        "made-up-key-123",
-        "error",
-        "admin",
-    ]
+    assert project.spec["env"] == PRODUCTION | {"MODE": "prod"}
 
 
 def test_variables_are_set_before_the_first_push_and_changed_without_a_checkout(project):

@@ -54,6 +54,15 @@ def test_rollback_goes_back_to_what_was_stored_just_before_the_deploy():
     assert stored(shop) == 3
 
 
+def test_rollback_also_undoes_a_later_deploy_that_changed_no_service():
+    shop = Shop.running()
+    shop.ship(1, web="web:1")
+    shop.ship(2, web="web:2")
+    shop.ship(3, web="web:2")
+    shop.undo()
+    assert stored(shop) == 1
+
+
 def test_second_rollback_brings_the_newer_ones_back():
     shop = Shop.running()
     shop.ship(1, web="web:1")

@@ -22,7 +22,7 @@ class Deployed:
         return self
 
     async def variables(self, _project):
-        return VariablesReply(variables=ProjectVariables(is_complete=True))
+        return VariablesReply(variables=ProjectVariables(is_complete=True), can_store_files=True)
 
     async def services(self):
         return SimpleNamespace(

@@ -6,8 +6,11 @@ import msgspec
 import pytest
 
 from orca.errors import InvalidRequestError, InvalidSpecError
-from orca.model.sources.variables import ProjectVariables, VariablesReply
+from orca.model.sources.variables import Definition, LineKind, ProjectVariables, VariablesReply
 from orca.specs.file_loader import ComposeOptions, load_path
+from orca.specs.remembered_inputs import to_store
+from orca.specs.replaced_inputs import compare
+from orca.specs.stored_variables import Checkout
 
 COMPOSE = """\
 name: shop
@@ -30,15 +33,16 @@ def write(directory, files):
 
 def load(directory, stored=None, committed=None, *, environment=None, is_foreign=False, **options):
     """Return the loaded files, and what they store after a trip through its stored form."""
-
-    def committed_text(file):
-        return (committed or {}).get(file.name)
-
+    committed = committed or {}
+    checkout = Checkout(
+        identity=directory.name, is_repository=True, is_tracked=committed.__contains__, committed_text=committed.get
+    )
     reply = VariablesReply(variables=stored or ProjectVariables())
-    compose = ComposeOptions(stored_of=lambda _: reply, committed_text=committed_text, **options)
+    compose = ComposeOptions(stored_of=lambda _: reply, checkout_at=lambda _: checkout, **options)
     project = "shop" if is_foreign else None
     loaded = load_path(directory, project=project, environment=environment, is_foreign=is_foreign, compose=compose)
-    return loaded, msgspec.json.decode(msgspec.json.encode(loaded.variables.to_store()), type=ProjectVariables)
+    kept = to_store(loaded.variables, compare(loaded.variables, {}))
+    return loaded, msgspec.json.decode(msgspec.json.encode(kept), type=ProjectVariables)
 
 
 def random_lines(rng):
@@ -51,13 +55,9 @@ def test_commit_and_second_checkout_make_the_release_of_the_first_checkout(tmp_p
     rng = random.Random(seed)
     local, committed = {"compose.yaml": COMPOSE}, {"compose.yaml": COMPOSE}
     for name in (".env", "web.env", "raw.env"):
-        lines = random_lines(rng)
-        if rng.random() < 0.6:
-            committed[name] = "\n".join(lines)
-        if rng.random() < 0.7:
-            lines = [line for line in lines if rng.random() < 0.7] + random_lines(rng)
-            rng.shuffle(lines)
-        local[name] = "\n".join(lines)
+        local[name] = "\n".join(random_lines(rng))
+        if rng.random() < 0.4:
+            committed[name] = local[name]
     shell = {name: "from $the shell" for name in "ABCD" if rng.random() < 0.2}
 
     first, stored = load(write(tmp_path / "ann", local), None, committed, environment=shell)
@@ -117,20 +117,29 @@ def test_env_file_beside_the_checkout_is_found_from_a_tree_at_another_depth(tmp_
 def test_changed_variable_reaches_the_lines_that_refer_to_it(tmp_path):
     compose = "name: shop\nservices: {web: {image: a, env_file: .env}}"
     _, stored = load(write(tmp_path / "ann", {"compose.yaml": compose, ".env": "WORD=old\nURL=db://$WORD"}))
-    loaded, _ = load(write(tmp_path / "bob", {"compose.yaml": compose}), stored.changed(".env", {"WORD": "n$w"}))
+    loaded, _ = load(write(tmp_path / "bob", {"compose.yaml": compose}), stored.with_value("WORD", "n$w"))
     assert loaded.specs[0].env == {"WORD": "n$w", "URL": "db://n$w"}
 
 
-def test_lines_of_a_later_commit_see_the_stored_ones_and_each_other(tmp_path):
+def test_lines_that_an_earlier_release_stored_for_a_tracked_file_keep_their_values(tmp_path):
+    """They were uncommitted edits or set by hand. One that has been committed since follows git from then on."""
+    lines = (
+        Definition(name="WORD", template="real"),
+        Definition(name="VERSION", template="2"),
+        Definition(name="URL", kind=LineKind.COMMITTED),
+        Definition(name="MAIL", template="$PORT:mail"),
+        Definition(name="DEBUG", kind=LineKind.REMOVED),
+    )
+    stored = ProjectVariables(files={"web.env": lines}, is_complete=True)
     compose = {"compose.yaml": "name: shop\nservices: {web: {image: a, env_file: web.env}}"}
-    checkout = write(tmp_path / "ann", {**compose, "web.env": "WORD=real\nURL=db\nLEVEL=1"})
-    _, stored = load(checkout, None, {"web.env": "WORD=dev\nURL=db\nLEVEL=1\nDEBUG=1"})
-    later = "PORT=5\nWORD=dev\nLOGIN=me:$WORD\nURL=$LOGIN@db:$PORT\nDEBUG=1"
-    loaded, _ = load(write(tmp_path / "bob", {**compose, "web.env": later}), stored, is_foreign=True)
-    assert loaded.specs[0].env == {"PORT": "5", "WORD": "real", "LOGIN": "me:real", "URL": "me:real@db:5"}
+    for version in "23":
+        text = f"PORT=5\nWORD=dev\nVERSION={version}\nURL=me:$WORD@db:$PORT\nDEBUG=1"
+        loaded, stored = load(write(tmp_path / version, {**compose, "web.env": text}), stored, is_foreign=True)
+        expected = {"PORT": "5", "WORD": "real", "VERSION": version, "URL": "me:real@db:5", "MAIL": "5:mail"}
+        assert loaded.specs[0].env == expected
 
 
 def test_stored_variable_cannot_take_the_values_to_another_project(tmp_path):
-    stored = ProjectVariables().changed(".env", {"COMPOSE_PROJECT_NAME": "other"})
-    with pytest.raises(InvalidRequestError, match="name them other"):
+    stored = ProjectVariables().with_value("COMPOSE_PROJECT_NAME", "other")
+    with pytest.raises(InvalidRequestError, match="names them other"):
         load(write(tmp_path / "shop", {"compose.yaml": "services: {web: {image: a}}"}), stored)
