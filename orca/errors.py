@@ -7,7 +7,8 @@ Messages say what is wrong, where, and how to fix it.
 Broken invariants are not errors: they are `assert`s and stop the node.
 """
 
-from typing import ClassVar, Final
+from collections.abc import Iterable
+from typing import ClassVar, Final, Self
 
 import msgspec
 
@@ -45,11 +46,13 @@ class OrcaError(Exception):
     exit_code: ClassVar[int] = 1
     is_definite: ClassVar[bool] = False
 
-    def __init__(self, message: str, *, problems: tuple[Problem, ...] = (), hint: str = "") -> None:
+    def __init__(self, message: str, *, problems: tuple[Problem, ...] = (), hint: str = "", plan: str = "") -> None:
         super().__init__(message)
         self.message = message
         self.problems = problems
         self.hint = hint
+        self.plan = plan
+        """The digest of the plan that lacks consent, if that is the error."""
         self.is_recorded = False
         """Whether the error is already in the audit log."""
 
@@ -159,6 +162,20 @@ class QuotaExceededError(ConflictError):
     """The project would exceed its quota; the message says what would fit."""
 
     code = "quota_exceeded"
+
+
+class ConsentRequiredError(ConflictError):
+    """The deploy would do the harm in `problems`; nothing was changed. Repeat it with `plan` to accept that."""
+
+    code = "consent_required"
+
+    @classmethod
+    def of(cls, harms: Iterable[str], *, plan: str = "", hint: str) -> Self:
+        """Return the error for `harms`, such as `stops serving shop.example`."""
+        problems = tuple(Problem(message=harm) for harm in harms)
+        return cls(
+            "nothing was changed, because this deploy needs your consent", problems=problems, hint=hint, plan=plan
+        )
 
 
 class DeployFailedError(OrcaError):
@@ -301,6 +318,7 @@ class ErrorBody(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     hint: str = ""
     problems: tuple[Problem, ...] = ()
     is_definite: bool = False
+    plan: str = ""
 
 
 class ErrorEnvelope(msgspec.Struct, frozen=True, kw_only=True):
@@ -328,10 +346,11 @@ def to_body(error: OrcaError) -> ErrorBody:
         hint=error.hint,
         problems=error.problems,
         is_definite=error.is_definite,
+        plan=error.plan,
     )
 
 
 def from_body(body: ErrorBody) -> OrcaError:
     """Convert `body` back to an error. An unknown code gives the base class."""
     made = error_classes().get(body.code, OrcaError)
-    return made(body.message, problems=body.problems, hint=body.hint)
+    return made(body.message, problems=body.problems, hint=body.hint, plan=body.plan)

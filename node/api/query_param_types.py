@@ -104,6 +104,8 @@ class SpecsQuery(_Params, frozen=True):
     project: _Project | None = None
     keep_images: Annotated[bool, Meta(description="Keep the pinned image where its name is unchanged")] = False
     ticket: Annotated[int, Meta(ge=0, le=2**53, description="From `POST /v1/deploy-tickets`")] = 0
+    plan: Annotated[str, Meta(max_length=64, description="Deploy only as the plan with this `digest` showed")] = ""
+    accepts_harm: Annotated[bool, Meta(description="Deploy even if the plan has `harms`")] = False
 
 
 class SecretsQuery(ReadQuery, frozen=True):

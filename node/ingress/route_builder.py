@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from consensus.scheduler.reconciliation.staged_rollout import traffic_weights
 from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.replicated_data.lookup import takes_traffic
+from consensus.state.served_specs import served_spec
 from consensus.state.update_queries import is_shut
 from node.core.zones import zone_of
 from node.network.backend_selection import may_sleep
@@ -29,7 +30,8 @@ SHUT_QUEUE_MAX: Final = 2048
 
 def is_served(record: ServiceRecord) -> bool:
     """Return whether the ingress routes any traffic to the service."""
-    return bool(record.spec.routes or record.spec.ingress.tcp or record.spec.ingress.udp or record.spec.relayed_ports)
+    spec = served_spec(record)
+    return bool(spec.routes or spec.ingress.tcp or spec.ingress.udp or spec.relayed_ports)
 
 
 def routed_service(
@@ -58,7 +60,8 @@ def routed_service(
         )
 
     home = zone_of(state, alive, own)
-    datagram_ports = {one.port for one in record.spec.ingress.udp}
+    ingress = served_spec(record).ingress
+    datagram_ports = {one.port for one in ingress.udp}
     heard: list[Target] = []
     silent: list[Target] = []
     unready: list[Target] = []
@@ -73,7 +76,7 @@ def routed_service(
                 is_heard = False  # its host may be shutting down too
             is_near = home != "" and zone_of(state, alive, allocation.node) == home
             distance = 0 if allocation.node == own else 1 if is_near else 2
-            speaks_http2 = record.spec.ingress.protocol is CopyProtocol.H2C
+            speaks_http2 = ingress.protocol is CopyProtocol.H2C
             found = _targets(allocation, status, own, address, distance=distance, speaks_http2=speaks_http2)
             wanted = [one for one in found if one.protocol is Protocol.TCP or one.port in datagram_ports]
             if status.is_ready:
@@ -126,32 +129,33 @@ def _targets(
 
 
 def _routed(record: ServiceRecord, targets: list[Target], hold: WriteHold | None) -> RoutedService:
-    header = record.spec.ingress.preview_header
+    spec, header = served_spec(record), record.spec.ingress.preview_header
     return RoutedService(
         service=record.id,
-        routes=record.spec.routes,
-        main_port=record.spec.main_port,
+        routes=spec.routes,
+        has_former_routes=spec.routes != record.spec.routes,
+        main_port=spec.main_port,
         targets=tuple(targets),
         weights=traffic_weights(record, Counter(one.revision for one in targets)),
-        drain_timeout_s=record.spec.drain_timeout_s,
+        drain_timeout_s=spec.drain_timeout_s,
         queue_timeout_s=queue_timeout_s(record),
-        queue_max=record.spec.ingress.queue_max,
-        to_https=record.spec.ingress.https is HttpsMode.REDIRECT or record.spec.ingress.passes_tls,
-        rules=record.spec.ingress.rules,
-        tcp=record.spec.ingress.tcp,
-        udp=record.spec.ingress.udp,
-        passes_tls=record.spec.ingress.passes_tls,
-        proxy_protocol=record.spec.ingress.proxy_protocol,
+        queue_max=spec.ingress.queue_max,
+        to_https=spec.ingress.https is HttpsMode.REDIRECT or spec.ingress.passes_tls,
+        rules=spec.ingress.rules,
+        tcp=spec.ingress.tcp,
+        udp=spec.ingress.udp,
+        passes_tls=spec.ingress.passes_tls,
+        proxy_protocol=spec.ingress.proxy_protocol,
         preview=Preview(header, record.current.revision) if header and record.is_staged else None,
-        slow_start_s=record.spec.ingress.slow_start_s,
-        copy_max=record.spec.ingress.copy_max,
-        has_breaker=record.spec.ingress.has_breaker,
-        is_even=record.spec.ingress.balance is Balance.EVEN,
+        slow_start_s=spec.ingress.slow_start_s,
+        copy_max=spec.ingress.copy_max,
+        has_breaker=spec.ingress.has_breaker,
+        is_even=spec.ingress.balance is Balance.EVEN,
         maintenance=None if record.maintenance is None else record.maintenance.message,
-        pages=record.spec.ingress.pages,
+        pages=spec.ingress.pages,
         may_sleep=may_sleep(record),
         hold=hold,
-        unheld_ports=record.spec.ingress.unheld_ports,
+        unheld_ports=spec.ingress.unheld_ports,
     )
 
 

@@ -3,6 +3,7 @@
 from collections.abc import Collection, Iterator, Mapping
 
 from consensus.state.cluster import ClusterState, ServiceRecord
+from consensus.state.served_specs import served_spec
 from node.core.credential_masking import KnownValues
 from node.ingress.route_builder import routed_service
 from node.proxy.routing.route_table import Target
@@ -27,7 +28,7 @@ def route_views(
     found = [
         view
         for record in state.services.values()
-        if record.spec.routes
+        if served_spec(record).routes
         for view in _of_service(state, record, statuses, own, alive, failing)
     ]
     return tuple(sorted(found, key=_order))
@@ -49,7 +50,7 @@ def _of_service(
     routed = routed_service(state, record, statuses, own, alive)
     placed = sorted(state.allocation_table.of_service(record.id).values(), key=lambda one: (one.slot, one.revision))
     shut = "requests wait for an update" if routed.is_shut else ""
-    for spec in record.spec.routes:
+    for spec in served_spec(record).routes:
         port = routed.main_port if spec.port is None else spec.port
         targets = [one for one in routed.targets if one.port == port and one.protocol is Protocol.TCP]
         shares = _shares(targets, routed.weights)
@@ -114,24 +115,24 @@ def _state(record: ServiceRecord, spec: RouteSpec, *, has_target: bool, is_faili
         why = f": {record.maintenance.message}" if record.maintenance.message else ""
         return f"under maintenance by {record.maintenance.actor}{why}"
     if has_target:
-        is_open = is_failing and record.spec.ingress.has_breaker
+        is_open = is_failing and served_spec(record).ingress.has_breaker
         return "all replicas are failing: 503 until one recovers" if is_open else ""
     if not record.replicas:
         return "stopped: 503" if record.is_stopped else "scaled to zero: 503"
-    return f"no replica is ready: requests wait up to {format_duration(record.spec.ingress.queue_timeout_s)}"
+    return f"no replica is ready: requests wait up to {format_duration(served_spec(record).ingress.queue_timeout_s)}"
 
 
 def _describe_rules(record: ServiceRecord, spec: RouteSpec) -> Iterator[str]:
     """Yield a short description of each rule that applies to the route."""
-    if record.spec.ingress.https is HttpsMode.REDIRECT:
+    if served_spec(record).ingress.https is HttpsMode.REDIRECT:
         yield "HTTPS only"
     if spec.strip_path:
         yield f"{spec.path} becomes {spec.new_path or '/'}"
-    if record.spec.ingress.copy_max:
-        yield f"{record.spec.ingress.copy_max} concurrent per replica"
-    if record.spec.ingress.has_breaker:
+    if served_spec(record).ingress.copy_max:
+        yield f"{served_spec(record).ingress.copy_max} concurrent per replica"
+    if served_spec(record).ingress.has_breaker:
         yield "breaker"
-    rules = spec.rules or record.spec.ingress.rules
+    rules = spec.rules or served_spec(record).ingress.rules
     yield from _describe_access_rules(rules)
     if rules.timeout_s is not None:
         yield f"timeout {format_duration(rules.timeout_s)}"

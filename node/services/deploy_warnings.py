@@ -54,8 +54,6 @@ def protection_warnings(state: ClusterState, specs: Sequence[ServiceSpec]) -> It
         if spec.postgres is not None:
             yield from _replication_warnings(state, spec)
             yield from _witness_notes(state, display_name(spec.id), spec.postgres)
-        elif spec.id in state.postgres:
-            yield f"{display_name(spec.id)} no longer has `postgres`: its standbys are removed, and it cannot fail over"
         if spec.standby is not None and len(state.nodes) - len(witnesses(state)) < 2:
             yield f"{display_name(spec.id)} has no file standby until the cluster has a second node"
         elif (to := spec.standby and spec.standby.to) and not any(
@@ -66,14 +64,6 @@ def protection_warnings(state: ClusterState, specs: Sequence[ServiceSpec]) -> It
 
 def _failover_warnings(state: ClusterState, specs: Sequence[ServiceSpec]) -> Iterator[str]:
     asking = {spec.project: spec.failover for spec in specs if spec.failover is not None}
-    had_it = {spec.project for spec in specs if (old := state.services.get(spec.id)) and old.spec.failover is not None}
-    for project in sorted(had_it & state.failover.keys()):
-        before, after = state.failover[project].settings, asking.get(project)
-        stop = ", with one short stop" if after is None else ""
-        if before.fails_over and not (after and after.fails_over):
-            yield f"{project} no longer has `failover`: its volumes lose their standbys{stop}"
-        if before.history.keep_s and not (after and after.history.keep_s):
-            yield f"{project} no longer keeps history: its snapshots are deleted, and cannot be restored any more"
     for project in sorted(name for name, one in asking.items() if one.fails_over) if len(state.nodes) == 2 else ():
         yield f"{project} cannot fail over without a quorum, which takes 3 nodes; the cluster has 2. {_WITNESS_ADVICE}"
     for project, settings in sorted(asking.items()):

@@ -33,7 +33,6 @@ from orca.errors import (
     InvalidSpecError,
     NotFoundError,
     Problem,
-    QuotaExceededError,
 )
 from orca.model.core_api_view import ChangeAction, DeployRequest, RollbackRequest, RolloutState
 from orca.model.ids import (
@@ -300,7 +299,7 @@ def plan_services(
         else plan
         for plan in plans
     ]
-    pruned = _pruned(state, request) if request.prune else []
+    pruned = pruned_services(state, request)
     plans += _plan_secret_users(state, carried, {*arriving, *pruned})
     if pruned:
         plans += [
@@ -325,7 +324,10 @@ def _with_digest(plan: ServicePlan, spec: ServiceSpec) -> ServicePlan:
     return plan if digest == UNBUILT else msgspec.structs.replace(plan, image_digest=digest)
 
 
-def _pruned(state: ClusterState, request: DeployRequest) -> list[ServiceId]:
+def pruned_services(state: ClusterState, request: DeployRequest) -> list[ServiceId]:
+    """Return the services that `request` removes."""
+    if not request.prune:
+        return []
     named = {spec.id for spec in request.specs}.union(request.keep)
     return pruned_by(state, named, {spec.project for spec in request.specs})
 
@@ -365,7 +367,7 @@ def _job(spec: ServiceSpec, when: str) -> ServiceId | None:
 
 def quota_refused(state: ClusterState, request: DeployRequest) -> str:
     """Return the reason why a quota rejects `request`, or an empty string."""
-    pruned = _pruned(state, request) if request.prune else ()
+    pruned = pruned_services(state, request)
     preview = None if request.copy is None else request.specs[0].project
     return quota_violation(state, quota_changes_of_deploy(state, request.specs, pruned), preview)
 
@@ -375,16 +377,9 @@ def review_writers(state: ClusterState, planned: ClusterState, request: DeployRe
 
     `planned` is `state` with the volume reservations of the deploy.
     """
-    leaving = _pruned(state, request) if request.prune else ()
+    leaving = pruned_services(state, request)
     added = list(added_writers(state, request.specs, leaving, planned))
     warnings = dict.fromkeys(one.describe() for one in added if not one.is_forbidden)
     conflict = writer_conflict(added, {spec.id for spec in request.specs})
     conflict = conflict or deploy_conflict(state, request.specs, leaving)
     return conflict or failover_conflict(state, request.specs, leaving), tuple(warnings)
-
-
-def check_quotas(state: ClusterState, request: DeployRequest) -> None:
-    """Raise QuotaExceededError if a quota rejects `request`. Call it before any side effect."""
-    refused = quota_refused(state, request)
-    if refused:
-        raise QuotaExceededError(refused)

@@ -16,6 +16,10 @@ from node.services.autoscaling.scale_from_zero import ServiceWaker
 from node.services.cron.event_triggered_runs import EventListener
 from node.services.cron.scheduler import CronScheduler
 from node.services.deploy_locks import Locks
+from node.services.deploys.executor import Deploys
+from node.services.deploys.planner import CheckPorts, DeployPlanner
+from node.services.deploys.reach import Reach
+from node.services.deploys.uploads import Uploads
 from node.services.endpoints.deploys import DeployEndpoints
 from node.services.endpoints.followed_images import FollowedImageEndpoints
 from node.services.endpoints.git_receive_pack import GitPushEndpoints
@@ -38,7 +42,7 @@ from node.services.git.webhook_listener import WebhookListener
 from node.services.git.webhook_management import WebhookService
 from node.services.node_claims import claims_of
 from node.services.node_loss.driver import LossPredictor
-from node.services.operations import CheckPorts, ServiceOperations
+from node.services.operations import ServiceOperations
 from node.services.previews.cloning import ProjectCloner
 from node.services.previews.controller import PreviewController
 from node.services.queries import ServiceQueries
@@ -94,25 +98,8 @@ class Services:
         self._blob_replication = BlobReplication(
             context.identity.node, lambda: replica.state, cluster.blob_sharing, cluster.other_nodes
         )
-        self.operations = ServiceOperations(
-            replica,
-            cluster.proposer,
-            cluster.reader,
-            observed,
-            blobs=context.blobs,
-            blob_sharing=cluster.blob_sharing,
-            blob_replication=self._blob_replication,
-            secrets=cluster.secrets.control,
-            variables=cluster.secrets.variables,
-            encryption=cluster.secrets.spec_encryption,
-            images=workloads.images,
-            storage=workloads.storage,
-            egress=self._egress,
-            check_ports=check_ports,
-            engine_networks=engine_networks,
-            sources=sources,
-            node_claims=claims_of(context.config, self._egress),
-        )
+        self._uploads = Uploads(context.blobs, cluster.blob_sharing, workloads.images)
+        self._build_operations(workloads, check_ports, engine_networks, sources)
         self._restores = self._build_restores(workloads, sources)
         self._updates = self._build_updates(workloads, confirm_shut)
         self._build_git(serve_as)
@@ -122,6 +109,42 @@ class Services:
             replica, clock, measure_with(monitoring.series), lambda: observed.statuses, cluster.other_nodes
         )
         self._build_job_triggers(monitoring, retention)
+
+    def _build_operations(
+        self,
+        workloads: Workloads,
+        check_ports: CheckPorts,
+        engine_networks: Callable[[], Awaitable[set[str]]],
+        sources: SourceFinder,
+    ) -> None:
+        cluster, secrets = self._cluster, self._cluster.secrets
+        reach = Reach(claims_of(self._context.config, self._egress))
+        planner = DeployPlanner(
+            replica=cluster.replica,
+            proposer=cluster.proposer,
+            reader=cluster.reader,
+            observed=self._context.observed,
+            uploads=self._uploads,
+            secrets=secrets.control,
+            images=workloads.images,
+            storage=workloads.storage,
+            sources=sources,
+            egress=self._egress,
+            reach=reach,
+            check_ports=check_ports,
+            engine_networks=engine_networks,
+        )
+        self._deploys = Deploys(planner, secrets.spec_encryption, secrets.variables, self._blob_replication)
+        self.operations = ServiceOperations(
+            cluster.replica,
+            cluster.proposer,
+            cluster.reader,
+            deploys=self._deploys,
+            storage=workloads.storage,
+            reach=reach,
+            check_ports=check_ports,
+            sources=sources,
+        )
 
     def _build_restores(self, workloads: Workloads, sources: SourceFinder) -> RestoreOperations:
         cluster = self._cluster
@@ -147,7 +170,7 @@ class Services:
             proposer=cluster.proposer,
             changed=cluster.changes.decided,
             checks=Checks(cluster.replica, workloads.inspector.rpc),
-            rehearsal=Rehearsal(self.operations.deploy, self.operations.fetch_blob, cluster.secrets),
+            rehearsal=Rehearsal(self._deploys.deploy, self._uploads.fetch_blob, cluster.secrets),
             confirm_shut=confirm_shut,
             confirm=workloads.failover.confirm,
         )
@@ -158,7 +181,7 @@ class Services:
             context.data_path / "git",
             context.ids,
             serve_as,
-            self.operations.begin_deploy,
+            self._deploys.begin_deploy,
             pack_bytes_max=context.config.api.push_bytes_max,
         )
         decrypt = self._cluster.secrets.values.of_own
@@ -186,12 +209,18 @@ class Services:
         proposer, reader, membership = cluster.proposer, cluster.reader, cluster.membership
         webhooks, repository_reader = WebhookService(proposer, reader), self._restores.sources.repository.reader
         services = ServiceEndpoints(self.queries, self.operations, membership, self._context.alerts)
-        deploys = DeployEndpoints(self.operations, self._registries, repository_reader, cluster.secrets.control)
+        deploys = DeployEndpoints(
+            self._deploys, self._uploads, self._registries, repository_reader, cluster.secrets.control
+        )
         cloner = ProjectCloner(proposer, cluster.secrets.credentials, cluster.secrets.control.value)
         checker = TagChecker(proposer, self._images, lambda: observed.nodes)
-        operations, situation = self.operations, cluster.replica.situation
         follower = Follower(
-            proposer, checker, operations.begin_deploy, operations.deploy, cloner.credentials, situation
+            proposer,
+            checker,
+            self._deploys.begin_deploy,
+            self._deploys.deploy,
+            cloner.credentials,
+            cluster.replica.situation,
         )
         return Feature(
             routes=routes_of(
@@ -199,7 +228,7 @@ class Services:
                 deploys,
                 ProjectEndpoints(cluster.replica, services, self.operations),
                 PreviewAndRunEndpoints(deploys, self.operations, self.queries, cloner, proposer, reader),
-                ServiceBlobEndpoints(self.queries, self.operations.fetch_blob),
+                ServiceBlobEndpoints(self.queries, self._uploads.fetch_blob),
                 WatchEndpoints(self.queries, observed, membership, self._context.alerts),
                 ReadinessEndpoints(self.queries, observed, membership, reader, self._apply_routes),
                 NodeLossEndpoints(self._losses.predict),

@@ -20,6 +20,7 @@ from orca.cli.output.console import Console
 from orca.cli.output.text_layout import clean
 from orca.cli.parser_and_dispatch import Session, first_error, report_error
 from orca.cli.services.deploy_commit import deploy_tree
+from orca.commands.consent import Consent
 from orca.commands.deploy import DeployOptions
 from orca.errors import InvalidRequestError, OrcaError
 from orca.git_checkout import Checkout, checkout_path, describe_commit
@@ -30,7 +31,7 @@ from orca.model.updates.progress import REHEARSAL_MARK, RehearsalRequest
 
 _POINTERS_SHOWN: Final = 5
 _HEADS: Final = "refs/heads/"
-_OPTIONS: Final = "prune, rehearse, directory=PATH, note=TEXT, lock-id=ID"
+_OPTIONS: Final = "prune, rehearse, yes, directory=PATH, note=TEXT, lock-id=ID"
 
 
 def chosen_commit(updates: Iterable[str], console: Console) -> str:
@@ -69,6 +70,8 @@ def parse_push_options(environ: Mapping[str, str]) -> tuple[DeployOptions, str]:
         name, _, value = given.partition("=")
         if given == "prune":
             options = msgspec.structs.replace(options, prune=True)
+        elif given == "yes":
+            options = msgspec.structs.replace(options, consent=Consent(is_given=True))
         elif given == "rehearse":
             options = msgspec.structs.replace(options, rehearsal=RehearsalRequest())
         elif name == "directory" and value:
@@ -121,7 +124,11 @@ async def deploy_push(session: Session, updates: Iterable[str]) -> int:
     options, directory = parse_push_options(environ)
     folder = Path(environ["ORCA_FOLDER"])
     tree = checkout_path(folder)
-    if not tree.exists():
+    is_push = not tree.exists()
+    if options.consent is None:
+        remedy = "push with `-o yes`" if is_push else f"run `orca webhook run {environ['ORCA_PROJECT']} --yes`"
+        options = msgspec.structs.replace(options, consent=Consent(remedy=remedy))
+    if is_push:
         subject = await check_out_push(session.console, updates, folder)
         options = msgspec.structs.replace(options, note=options.note or subject)
     if options.rehearsal is not None:

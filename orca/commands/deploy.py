@@ -12,6 +12,7 @@ from orca.client import NodeClient
 from orca.commands.build_context import build_chunks
 from orca.commands.build_requests import in_build_order, request_of
 from orca.commands.change_outcome import ChangeOutcome, finish
+from orca.commands.consent import Consent
 from orca.commands.preview_waiter import wait_for_previews
 from orca.commands.progress import BlobUploaded, BuildLine, BuildStarted, Report, SpecWarning
 from orca.commands.protection_waiter import wait_for_protection
@@ -19,11 +20,12 @@ from orca.commands.rollout_tracker import goals_of
 from orca.commands.rollout_waiter import WaitOutcome
 from orca.commands.undone_release import Confirm, deploy_risks
 from orca.commands.update_waiter import wait_for_update
-from orca.errors import InvalidRequestError, InvalidSpecError, OrcaError, Problem
+from orca.errors import ConsentRequiredError, InvalidRequestError, InvalidSpecError, OrcaError, Problem
 from orca.model.build import BuildSpec
 from orca.model.core_api_view import ChangeReply, DeployRequest
 from orca.model.harm import Harm
 from orca.model.ids import BlobDigest, ProjectName, SecretId, ServiceId
+from orca.model.image_pin import UNBUILT
 from orca.model.image_reference import parse_reference
 from orca.model.preview import CopyRequest
 from orca.model.registry_credentials import RegistryCredentials
@@ -61,6 +63,7 @@ class DeployOptions(msgspec.Struct, frozen=True, kw_only=True):
     uploads and builds, and may return another ticket. Without a `ticket`, the deploy starts with its uploads.
     `confirm` gets the warnings if the deploy brings back code that a restore has undone, and may raise to prevent it.
     With `rehearsal`, the deploy is an update, and raises an error unless that is applied.
+    Without `consent`, a deploy that does harm raises ConsentRequiredError.
     """
 
     prune: bool = False
@@ -74,6 +77,7 @@ class DeployOptions(msgspec.Struct, frozen=True, kw_only=True):
     copy: CopyRequest | None = None
     confirm: Confirm | None = None
     rehearsal: RehearsalRequest | None = None
+    consent: Consent | None = None
 
 
 def join_inputs(inputs: Sequence[DeployInput]) -> DeployInput:
@@ -111,6 +115,14 @@ async def deploy_services(
     for warning in given.warnings:
         report(SpecWarning(text=warning))
     ticket = await client.begin_deploy() if options.ticket is None else options.ticket
+    request = deploy_request(given, options, ticket)
+    consent = options.consent or Consent()
+    if given.harms or options.before_submit is not None:
+        # The node finds its harms when it gets the specs. By then, files have been sent or containers stopped.
+        unbuilt = dict.fromkeys((build.image for build in given.builds), UNBUILT)
+        plan = await client.plan(msgspec.structs.replace(request, builds=unbuilt, variables={}))
+        await consent.obtain([harm.text for harm in (*given.harms, *plan.harms)], report)
+
     await upload_blobs(client, given.blobs, report)
     builds = await trio.to_thread.run_sync(in_build_order, given.builds)
     for image, count in Counter(parse_reference(build.image).name for build in builds).items():
@@ -118,7 +130,19 @@ async def deploy_services(
             report(SpecWarning(text=f"{count} different builds are named {image}; all its services run the last one"))
     for build in builds:
         await _build(client, build, given.logins, ticket, report)
-    request = DeployRequest(
+    if options.confirm is not None and (risks := await deploy_risks(client, request)):
+        await options.confirm(risks)
+    if options.before_submit is not None and (renewed := await options.before_submit()) is not None:
+        request = msgspec.structs.replace(request, ticket=renewed)
+    reply = await _submit(client, request, consent, report)
+    for warning in reply.warnings:
+        report(SpecWarning(text=warning))
+    return await _follow(client, given, reply, report, options)
+
+
+def deploy_request(given: DeployInput, options: DeployOptions, ticket: int = 0) -> DeployRequest:
+    """Return the request that deploys `given`. A plan starts from the same one."""
+    return DeployRequest(
         specs=given.specs,
         prune=options.prune,
         keep=given.keep,
@@ -135,14 +159,16 @@ async def deploy_services(
         copy=options.copy,
         rehearsal=options.rehearsal,
     )
-    if options.confirm is not None and (risks := await deploy_risks(client, request)):
-        await options.confirm(risks)
-    if options.before_submit is not None and (renewed := await options.before_submit()) is not None:
-        request = msgspec.structs.replace(request, ticket=renewed)
-    reply = await client.deploy(request)
-    for warning in reply.warnings:
-        report(SpecWarning(text=warning))
-    return await _follow(client, given, reply, report, options)
+
+
+async def _submit(client: NodeClient, request: DeployRequest, consent: Consent, report: Report) -> ChangeReply:
+    """Deploy `request`. If the node finds harm, get consent for it and deploy that very plan."""
+    try:
+        return await client.deploy(request)
+    except ConsentRequiredError as refusal:
+        harms, plan = [problem.message for problem in refusal.problems], refusal.plan
+    await consent.obtain(harms, report)
+    return await client.deploy(msgspec.structs.replace(request, plan=plan))
 
 
 async def _follow(

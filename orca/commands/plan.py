@@ -8,11 +8,11 @@ from msgspec.structs import replace
 from orca.client import NodeClient
 from orca.commands.build_context import source_digest
 from orca.commands.build_requests import bases_of, in_build_order
-from orca.commands.deploy import DeployInput
+from orca.commands.deploy import DeployInput, DeployOptions, deploy_request
 from orca.commands.progress import Report, SpecWarning
 from orca.errors import InvalidRequestError
 from orca.image_build_fingerprint import chained_digest
-from orca.model.core_api_view import ChangeAction, DeployRequest
+from orca.model.core_api_view import ChangeAction
 from orca.model.image_reference import ImageReference, parse_reference
 from orca.model.plan_view import FailoverPlan, PlanReply
 from orca.model.preview import CopyRequest
@@ -41,20 +41,9 @@ async def plan_services(
         except InvalidRequestError as error:
             builds[build.image] = "unreadable"
             report(SpecWarning(text=f"image {build.image} could not be built: {error.message}"))
-    request = DeployRequest(
-        specs=given.specs,
-        prune=prune,
-        keep=given.keep,
-        secrets=given.secrets,
-        has_secret_values=True,
-        logins=given.logins,
-        builds=builds,
-        host_binds=given.host_binds,
-        credentials=given.credentials,
-        seeds=given.seeds,
-        copy=copy,
-    )
-    reply = await client.plan(request)
+    request = deploy_request(given, DeployOptions(prune=prune, copy=copy))
+    reply = await client.plan(replace(request, has_secret_values=True, builds=builds, variables={}))
+    reply = replace(reply, harms=(*given.harms, *reply.harms))
     for warning in reply.warnings:
         report(SpecWarning(text=warning))
     if any(plan.entering or plan.leaving for plan in reply.failover):

@@ -251,6 +251,9 @@ class DeployRequest(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
     `copy` creates or changes a copy of another project. Its restrictions apply to every later deploy, also without it.
     With `rehearsal`, the deploy only begins an update, which applies the specs once they have worked on a copy.
     `variables` are stored with the specs, for deploys that lack them. `seeds` fill new project directories, by path.
+
+    With the `digest` of a `plan`, the deploy is rejected unless it would still do what that plan showed. A deploy that
+    does harm needs that, or `accepts_harm`.
     """
 
     specs: tuple[ServiceSpec, ...]
@@ -271,6 +274,8 @@ class DeployRequest(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
     rehearsal: RehearsalRequest | None = None
     variables: dict[ProjectName, ProjectVariables] = {}
     seeds: dict[str, Seed] = {}
+    plan: str = ""
+    accepts_harm: bool = False
 
     def __repr__(self) -> str:
         return f"DeployRequest({[spec.id for spec in self.specs]}, secrets {sorted(self.secrets)})"

@@ -3,6 +3,7 @@
 import msgspec
 
 from orca.model.core_api_view import ChangeAction, FieldChange, Observation
+from orca.model.harm import Harm
 from orca.model.ids import NodeId, ProjectName, ServiceId
 from orca.model.protection import Protection
 from orca.model.spec import Protocol
@@ -101,7 +102,8 @@ class FailoverPlan(msgspec.Struct, frozen=True, kw_only=True):
 class PlanReply(msgspec.Struct, frozen=True, kw_only=True):
     """The predicted result of deploying the same body now. `refusal` is the reason why it would be rejected.
 
-    `undone_releases` are those of the `warnings` that are about code that a restore has undone.
+    `undone_releases` are those of the `warnings` that are about code that a restore has undone. `harms` need the
+    user's consent. To give it for this plan only, deploy with its `digest`.
     """
 
     observation: Observation
@@ -110,3 +112,5 @@ class PlanReply(msgspec.Struct, frozen=True, kw_only=True):
     warnings: tuple[str, ...] = ()
     failover: tuple[FailoverPlan, ...] = ()
     undone_releases: tuple[str, ...] = ()
+    harms: tuple[Harm, ...] = ()
+    digest: str = ""

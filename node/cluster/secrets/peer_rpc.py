@@ -9,6 +9,7 @@ import structlog
 from consensus.state.cluster import ClusterState
 from consensus.state.commands.spec_credentials import KEY_PREFIX
 from consensus.state.secret_pins import allocation_pins
+from consensus.state.served_specs import served_spec
 from consensus.state.update_queries import rehearsed_project
 from node.cluster.secrets.resolver import SecretFetcher, SecretValues
 from node.mesh.driver import Mesh
@@ -59,7 +60,7 @@ def authorize_peer(state: ClusterState, peer: NodeId, request: SecretRequest) ->
     """
     if request.service:
         record = state.services.get(request.service)
-        spec = None if record is None else record.spec
+        spec = None if record is None else served_spec(record)
         exists = state.secrets.__contains__
         used = [] if spec is None else [find_secret(spec.project, name, exists) for name in ingress_secrets_of(spec)]
         _check_used(peer, request, request.service, used)

@@ -9,6 +9,7 @@ import msgspec
 
 from consensus.state.cluster import ClusterState
 from consensus.state.records import NodeRecord, ServiceRecord
+from consensus.state.served_specs import specs_with_domains
 from node.cluster.pki.ingress_ca import can_be_certified
 from node.cluster.pki.renewal_policy import Lifetime
 from node.proxy.routing.route_table import normalize_host
@@ -35,7 +36,8 @@ def served_domains(state: ClusterState) -> Iterator[str]:
 
 
 def _domains_of(record: ServiceRecord) -> list[str | None]:
-    return [_certifiable(route.domain) for route in record.spec.routes if route.domain is not None]
+    domains = dict.fromkeys(route.domain for spec in specs_with_domains(record) for route in spec.routes)
+    return list(dict.fromkeys(_certifiable(domain) for domain in domains if domain is not None))
 
 
 @lru_cache(maxsize=65_536)

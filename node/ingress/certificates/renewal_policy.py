@@ -6,6 +6,7 @@ from typing import Final
 from consensus.state.cluster import ClusterState
 from consensus.state.handlers.acme_orders import ORDERS_MAX, is_claimed
 from consensus.state.records import OrderRecord, ServiceRecord
+from consensus.state.served_specs import specs_with_domains
 from node.proxy.routing.route_table import normalize_host
 from orca.backoff import Backoff
 from orca.model.domains import DASHBOARD_SERVICE
@@ -36,7 +37,7 @@ def public_domains(state: ClusterState) -> dict[str, ServiceId]:
         found[dashboard] = DASHBOARD_SERVICE
 
     for record in state.service_table.where(_uses_acme):
-        for route in record.spec.routes:
+        for route in (route for spec in specs_with_domains(record) if spec.ingress.acme for route in spec.routes):
             if route.domain is not None:
                 found.setdefault(normalize_host(route.domain), record.id)
     return found
@@ -91,4 +92,4 @@ def advice_on(kind: str) -> str:
 
 
 def _uses_acme(record: ServiceRecord) -> bool:
-    return bool(record.spec.ingress.acme)
+    return any(spec.ingress.acme for spec in specs_with_domains(record))

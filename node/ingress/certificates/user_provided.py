@@ -7,6 +7,7 @@ import msgspec
 import structlog
 
 from consensus.state.cluster import ClusterState, ServiceRecord
+from consensus.state.served_specs import served_spec
 from node.cluster.pki.cluster_ca import DAY_MS, show_time
 from node.core.event_identity import Record
 from node.ingress.certificates.key_pair_validation import Pair, domains_of, read_pair, secrets_in_use
@@ -65,10 +66,11 @@ class UserCertificates:
         return list(self.chains()) != before
 
     async def _load(self, state: ClusterState, name: ServiceId, record: ServiceRecord) -> None:
-        secrets = secrets_in_use(state, record.spec)
+        spec = served_spec(record)
+        secrets = secrets_in_use(state, spec)
         if secrets is None:
             return  # the state rejects deleting secrets that are in use
-        domains = domains_of(record.spec)
+        domains = domains_of(spec)
         made_of = (*((one, state.secrets[one].version) for one in secrets), domains)
         held = self._held.get(name)
         if held is not None and held.made_of == made_of:
@@ -119,4 +121,4 @@ class UserCertificates:
 
 
 def _brings_certificate(record: ServiceRecord) -> bool:
-    return record.spec.ingress.tls is not None
+    return served_spec(record).ingress.tls is not None

@@ -75,7 +75,8 @@ class RoutedService(msgspec.Struct, frozen=True, kw_only=True):
     The service publishes `shared_http` and `shared_tls`, which are the ingress's own ports. It gets the names that no
     route claims there, at its `unready_targets` if it has no others. The output on `unheld_ports` does not wait.
 
-    A service that `is_shut` has no targets until an update of its project has ended.
+    A service that `is_shut` has no targets until an update of its project has ended. One that `has_former_routes`
+    serves routes of its previous release, which another service may have claimed since.
     """
 
     service: ServiceId
@@ -106,6 +107,7 @@ class RoutedService(msgspec.Struct, frozen=True, kw_only=True):
     shared_tls: RelayedPort | None = None
     unheld_ports: tuple[int, ...] = ()
     is_shut: bool = False
+    has_former_routes: bool = False
 
     def holds_port(self, listen: int) -> bool:
         """Return whether the output on a port of the host waits for a standby if the service fails over."""
@@ -300,7 +302,7 @@ class RouteTable:
     def _build_domain(self, name: str | None) -> None:
         """Build a new tree, because earlier tables share the old one. None stands for any domain."""
         claimants = sorted(self._claimants[name])
-        tree = _tree_of([self.by_id[service] for service in claimants], name)
+        tree = _tree_of(sorted((self.by_id[service] for service in claimants), key=_claim_order), name)
         if name is None:
             self._any_domain = tree
         elif claimants:
@@ -477,6 +479,11 @@ def _domain_of(spec: RouteSpec) -> str | None:
 
 def _domains_of(service: RoutedService | None) -> set[str | None]:
     return set() if service is None else set(map(_domain_of, service.routes))
+
+
+def _claim_order(service: RoutedService) -> tuple[bool, bool]:
+    """Sort first the service that gets a route which is changing hands: the new one, as soon as it can answer."""
+    return not service.targets, service.has_former_routes
 
 
 def _tree_of(services: Iterable[RoutedService], domain: str | None) -> _Segment:

@@ -31,9 +31,10 @@ from node.api.routing import (
 from node.api.streaming_responses import NDJSON, error_line, lines_response
 from node.cluster.endpoints.secrets import check_secrets, forward_to_member
 from node.cluster.secrets import SecretControl
+from node.services.deploys.executor import Deploys
+from node.services.deploys.uploads import Uploads
 from node.services.endpoints.build_request import BUILD_MEDIA_TYPES, read_build_request
 from node.services.host_access_policy import check_confined
-from node.services.operations import ServiceOperations
 from node.services.previews.data import RemotePlan
 from node.workloads.endpoints.registries import RegistryEndpoints
 from node.workloads.images.deploy_pinning import Deployer
@@ -41,6 +42,7 @@ from orca.client.api import NodeClient
 from orca.client.restores import PLAN_TIMEOUT_S, RestoreClient
 from orca.errors import (
     ConflictError,
+    ConsentRequiredError,
     InvalidRequestError,
     InvalidSpecError,
     NotFoundError,
@@ -76,7 +78,8 @@ _route: Final = partial(route, tag="deploys", variables={"digest": "`sha256:` an
 class DeployEndpoints:
     """`repository_reader` returns the node that has to search the backup repository; None for this one."""
 
-    operations: ServiceOperations
+    deploys: Deploys
+    uploads: Uploads
     registries: RegistryEndpoints
     repository_reader: Callable[[], NodeId | None]
     secrets: SecretControl
@@ -89,7 +92,7 @@ class DeployEndpoints:
         errors=WRITE_ERRORS,
     )
     async def begin_deploy(self, call: Call[NoQuery, NoBody]) -> TicketReply:
-        return TicketReply(ticket=await self.operations.begin_deploy())
+        return TicketReply(ticket=await self.deploys.begin_deploy())
 
     @_route(
         "POST",
@@ -100,7 +103,7 @@ class DeployEndpoints:
         body=BodyKind.RAW,
         request=DeployRequest,
         body_media=SPECS_MEDIA,
-        errors=_SPECS,
+        errors=(*_SPECS, ConsentRequiredError),
     )
     async def deploy(self, call: Call[SpecsQuery, NoBody]) -> ChangeReply:
         """Blobs embedded in a service file are stored before its specs."""
@@ -108,15 +111,15 @@ class DeployEndpoints:
         call.subject = ", ".join(display_name(spec.id) for spec in request.specs[:5])
         await self.check_access(call, request)
         for digest, content in blobs.items():
-            if not self.operations.has_blob(digest):
-                await self.operations.put_blob(digest, _Once(content))
+            if not self.uploads.has_blob(digest):
+                await self.uploads.put_blob(digest, _Once(content))
         deployer = Deployer(deployer_projects(call.caller, request), partial(self.registries.store_login, call))
         if not request.variables or not self.secrets.sealers():
-            return await self.operations.deploy(request, by=call.author, deployer=deployer, remote=self._remote(call))
+            return await self.deploys.deploy(request, by=call.author, deployer=deployer, remote=self._remote(call))
 
         # A worker cannot encrypt the variables, so a member stores them once the deploy is accepted.
         plain = msgspec.structs.replace(request, variables={})
-        reply = await self.operations.deploy(plain, by=call.author, deployer=deployer, remote=self._remote(call))
+        reply = await self.deploys.deploy(plain, by=call.author, deployer=deployer, remote=self._remote(call))
         try:
             await forward_to_member(call, self.secrets, partial(_store_variables, request.variables))
         except OrcaError as error:
@@ -136,8 +139,12 @@ class DeployEndpoints:
     )
     async def plan(self, call: Call[SpecsQuery, NoBody]) -> PlanReply:
         request, _ = await _read_specs(call)
+        return await self.plan_as(call, request)
+
+    async def plan_as(self, call: Call[Any, Any], request: DeployRequest) -> PlanReply:
+        """Plan `request` with the rights of the caller."""
         await self.check_access(call, request)
-        return await self.operations.plan(
+        return await self.deploys.plan(
             request,
             deployer=Deployer(deployer_projects(call.caller, request)),
             may_compare_secrets=call.caller.has_role(DEPLOYER),
@@ -148,9 +155,9 @@ class DeployEndpoints:
         await self.check_access(call, request)
         for spec in request.specs:
             for digest in blobs_of(spec):
-                await self.operations.fetch_blob(digest)
+                await self.uploads.fetch_blob(digest)
         deployer = Deployer(deployer_projects(call.caller, request))
-        return await self.operations.deploy(request, by=call.author, deployer=deployer, remote=self._remote(call))
+        return await self.deploys.deploy(request, by=call.author, deployer=deployer, remote=self._remote(call))
 
     async def check_access(self, call: Call[Any, Any], request: DeployRequest) -> None:
         """Raise OrcaError unless the caller may deploy `request`."""
@@ -159,7 +166,7 @@ class DeployEndpoints:
         for project in dict.fromkeys(spec.project for spec in request.specs):
             caller.check_deploy(project, source)
         if caller.projects:  # what a preview does not get needs no permission
-            confined, entry, _ = await self.operations.prepare(request)
+            confined, entry, _ = await self.deploys.prepare(request)
             # Whoever changes a preview's restrictions or lifetime decides about the source's data.
             if entry is not None:
                 caller.check_project(entry.source)
@@ -193,7 +200,7 @@ class DeployEndpoints:
         other_statuses={200: "The blob already existed"},
     )
     async def put_blob(self, call: Call[NoQuery, NoBody]) -> Response:
-        is_new = await self.operations.put_blob(_digest(call), call.request.chunks(BLOB_BYTES_MAX))
+        is_new = await self.uploads.put_blob(_digest(call), call.request.chunks(BLOB_BYTES_MAX))
         return Response(status=201 if is_new else 200)
 
     @_route(
@@ -206,7 +213,7 @@ class DeployEndpoints:
     )
     async def find_blob(self, call: Call[NoQuery, NoBody]) -> Response:
         digest = _digest(call)
-        if not self.operations.has_blob(digest):
+        if not self.uploads.has_blob(digest):
             raise NotFoundError(f"blob {digest} not found on this node")
         return Response()
 
@@ -229,7 +236,7 @@ class DeployEndpoints:
     @contextlib.asynccontextmanager
     async def _build(self, tar: AsyncIterator[bytes], order: ImageBuild) -> AsyncGenerator[AsyncIterator[bytes], None]:
         async with (
-            self.operations.build(tar, order) as lines,
+            self.uploads.build(tar, order) as lines,
             aclosing(_build_lines(lines, order.tag)) as pieces,
         ):
             yield pieces
@@ -290,8 +297,13 @@ async def _read_specs(call: Call[SpecsQuery, NoBody]) -> tuple[DeployRequest, di
 
 
 def _with_options(request: DeployRequest, query: SpecsQuery) -> DeployRequest:
-    keep_images, ticket = query.keep_images or request.keep_images, query.ticket or request.ticket
-    return msgspec.structs.replace(request, keep_images=keep_images, ticket=ticket)
+    return msgspec.structs.replace(
+        request,
+        keep_images=query.keep_images or request.keep_images,
+        ticket=query.ticket or request.ticket,
+        plan=query.plan or request.plan,
+        accepts_harm=query.accepts_harm or request.accepts_harm,
+    )
 
 
 def _load(content: bytes, filename: str, project: ProjectName | None) -> "LoadedFile":

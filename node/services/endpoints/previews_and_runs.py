@@ -13,11 +13,10 @@ from node.api.routing import CHANGE_ERRORS, BodyKind, Call, NoQuery, route
 from node.core.plan_digests import check_plan
 from node.core.proposer import Proposer
 from node.core.state_freshness import StateReader
-from node.services.endpoints.deploys import DeployEndpoints, deployer_projects
+from node.services.endpoints.deploys import DeployEndpoints
 from node.services.operations import ServiceOperations
 from node.services.previews.cloning import ProjectCloner
 from node.services.queries import ServiceQueries
-from node.workloads.images.deploy_pinning import Deployer
 from orca.errors import ConflictError, InvalidSpecError, NotFoundError, QuotaExceededError
 from orca.model.core_api_view import ChangeReply, ChangeRequest, DeployRequest
 from orca.model.ids import ProjectName, ServiceName, display_name, service_id
@@ -57,8 +56,7 @@ class PreviewAndRunEndpoints:
         clone = await self.cloner.clone(ProjectName(call.path["project"]), call.body)
 
         request = clone.deploy
-        await self.deploys.check_access(call, request)
-        plan = await self.operations.plan(request, deployer=Deployer(deployer_projects(call.caller, request)))
+        plan = await self.deploys.plan_as(call, request)
         if plan.refusal:
             raise ConflictError(plan.refusal)
         text = replace(clone.text, warnings=(*clone.text.warnings, *plan.warnings))

@@ -69,6 +69,7 @@ class Rehearsal:
             note=f"rehearsal for {update.project}",
             secrets=secrets,
             has_secret_values=True,
+            accepts_harm=True,  # it reaches only the copy, and the update itself has had the user's consent
             # The second deploy names no source, so that it fails if the preview has gone meanwhile.
             copy=new_copy if update.phase is UpdatePhase.CONTROL else CopyRequest(),
         )

@@ -2,7 +2,7 @@
 
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
 import trio
@@ -27,12 +27,23 @@ from orca.model.image_pin import (
     with_pin,
 )
 from orca.model.image_reference import parse_reference
+from orca.model.registry_credentials import RegistryCredentials
 from orca.model.registry_view import RegistryLoginRequest
 from orca.model.spec import PullPolicy, ServiceSpec, template_hash
 
 LATE_PIN_WAIT_S: Final = 4.0
 POLL_S: Final = 0.05
 CONCURRENT_SERVICES_MAX: Final = 16
+NeededLogins = Mapping[tuple[str, ProjectName], RegistryCredentials]
+"""Credentials by registry and project."""
+
+
+class ResolvedImages(NamedTuple):
+    """A request with pinned specs, warnings for the user, and the logins that the other nodes need."""
+
+    request: DeployRequest
+    warnings: tuple[str, ...]
+    logins: NeededLogins
 
 
 @dataclass(frozen=True)
@@ -52,7 +63,7 @@ CLUSTER: Final = Deployer()
 
 
 class Resolution:
-    """Resolves one request, whose specs have no pins. A plan pulls and stores nothing.
+    """Resolves one request, whose specs have no pins. It stores nothing, and a plan pulls nothing.
 
     The cluster `is_mixed` if its nodes have different CPU architectures.
     """
@@ -103,8 +114,6 @@ class Resolution:
         if errors:
             raise errors[min(errors)]
         self.warnings.sort()
-        if not self._is_plan:
-            await self._store_logins()
         return msgspec.structs.replace(self._request, specs=tuple(specs))
 
     def _query(self, spec: ServiceSpec) -> ImageQuery:
@@ -293,14 +302,27 @@ class Resolution:
                 await trio.sleep(POLL_S)
         return running
 
-    async def _store_logins(self) -> None:
-        for (registry, project), credentials in sorted(self._search.logins.items()):
-            # A token that is limited to projects may pass on its own login, but not that of the node's user.
-            is_allowed = not self._deployer.projects or credentials == self._request.logins.get(registry)
-            if is_allowed and self._deployer.store_login is not None:
-                request = RegistryLoginRequest(credentials=credentials, project=project, verify=False)
-                await self._deployer.store_login(registry, request)
-                self.warnings.append(
-                    f"stored the Docker login for {registry} in the cluster, so that every node can pull the images "
-                    f"of project {project}; `orca registry logout {registry} --project {project}` removes it"
-                )
+    @property
+    def logins(self) -> NeededLogins:
+        """The logins without which an image could not be pulled, as far as the deployer may pass them on."""
+        # A token that is limited to projects may pass on its own login, but not that of the node's user.
+        return {
+            (registry, project): credentials
+            for (registry, project), credentials in self._search.logins.items()
+            if not self._deployer.projects or credentials == self._request.logins.get(registry)
+        }
+
+
+async def store_logins(logins: NeededLogins, deployer: Deployer) -> list[str]:
+    """Store `logins` in the cluster on behalf of `deployer`, and return warnings about that."""
+    if deployer.store_login is None:
+        return []
+    warnings = []
+    for (registry, project), credentials in sorted(logins.items()):
+        request = RegistryLoginRequest(credentials=credentials, project=project, verify=False)
+        await deployer.store_login(registry, request)
+        warnings.append(
+            f"stored the Docker login for {registry} in the cluster, so that every node can pull the images "
+            f"of project {project}; `orca registry logout {registry} --project {project}` removes it"
+        )
+    return warnings

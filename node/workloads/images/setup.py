@@ -13,7 +13,7 @@ from node.core.supervisor import Tasks
 from node.core.wakeup import Wakeup
 from node.mesh.driver import Mesh
 from node.workloads.images.builder import ImageBuilder
-from node.workloads.images.deploy_pinning import Deployer, Resolution
+from node.workloads.images.deploy_pinning import Deployer, NeededLogins, Resolution, ResolvedImages, store_logins
 from node.workloads.images.garbage_collection import collect_images
 from node.workloads.images.late_pinning import pin_running_images
 from node.workloads.images.locate_in_cluster import ImageSearch
@@ -83,18 +83,20 @@ class ImageService:
             "image collection": partial(collect_images, self._replica, self._docker.inventory, unused_kept_s),
         }
 
-    async def resolve(
-        self, request: DeployRequest, deployer: Deployer, *, is_plan: bool
-    ) -> tuple[DeployRequest, tuple[str, ...]]:
-        """Return `request` with pinned specs, and warnings for the user. Raises like `Resolution.run`."""
+    async def resolve(self, request: DeployRequest, deployer: Deployer, *, is_plan: bool) -> ResolvedImages:
+        """Pin the images of `request`. Raises like `Resolution.run`."""
         is_mixed = len({facts.architecture for facts in self._alive().values() if not facts.is_witness}) > 1
         resolution = Resolution(
             self._replica, self.lookup, self.peers, request, deployer, is_plan=is_plan, is_mixed=is_mixed
         )
         resolved = await resolution.run()
-        if not is_plan:
-            await self._update_origins(resolved)
-        return resolved, tuple(resolution.warnings)
+        return ResolvedImages(resolved, tuple(resolution.warnings), resolution.logins)
+
+    async def record(self, request: DeployRequest, logins: NeededLogins, deployer: Deployer) -> list[str]:
+        """Store what `resolve` has found out, once the deploy is going ahead. Returns warnings."""
+        warnings = await store_logins(logins, deployer)
+        await self._update_origins(request)
+        return warnings
 
     async def _update_origins(self, request: DeployRequest) -> None:
         """Update a pin in place if different source built the same image, so that the deploy creates no revision."""

@@ -214,9 +214,7 @@ async def _load(
         metavar="ID",
         help="Deploy under a lock held with orca lock acquire.",
     ),
-    option(
-        "--yes", "-y", "is_sure", is_flag=True, help="Do not ask about a large upload, or code that a restore undid."
-    ),
+    option("--yes", "-y", "is_sure", is_flag=True, help="Accept any harm that the deploy does, and ask nothing."),
     *wait_options(),
     more=_FILES
     + "\n\nImages with a build section are built first. The command waits until every replica is healthy. If one "
@@ -242,13 +240,14 @@ async def deploy_command(
     """Deploy services from files."""
     from orca.cli.confirmation import can_ask, confirm_despite
     from orca.commands.compose_adoption import adopt_and_deploy, with_compose_warnings
+    from orca.commands.consent import Consent
     from orca.commands.deploy import DeployOptions, deploy_services
     from orca.commands.deploy_with_lock import deploy_locked
     from orca.errors import InvalidRequestError, OrcaError
 
     takes_lock, preview = values.pop("takes_lock"), _preview_request(values)
     rehearsal = _rehearsal_request(values)
-    asks = not values["is_sure"] and can_ask(session.console)
+    ask = partial(confirm_despite, session.console) if can_ask(session.console) and not values["is_sure"] else None
     if takes_lock and (lock or is_detached):
         other = session.spelling("--lock-id") if lock else "--detach"
         raise InvalidRequestError(f"--lock and {other} are mutually exclusive")
@@ -271,7 +270,8 @@ async def deploy_command(
             ticket=ticket,
             copy=preview,
             rehearsal=rehearsal,
-            confirm=partial(confirm_despite, session.console) if asks else None,
+            confirm=ask,
+            consent=Consent(is_given=values["is_sure"], ask=ask),
         )
         deploy = deploy_locked if takes_lock else deploy_services
         if not values["adopt"]:

@@ -35,6 +35,9 @@ def plan(reply: "PlanReply", console: "Console") -> None:
         _service(one, console, is_stopped_once=one.service in stopping)
     for project in reply.failover:
         _failover(project, console)
+    for harm in reply.harms:
+        for line in wrap(f"! needs your consent: the deploy {clean(harm.text)}", console.width):
+            console.line(line, "red")
     if reply.refusal:
         for line in wrap(f"! the deploy would be rejected: {clean(reply.refusal)}", console.width):
             console.line(line, "red")

@@ -112,7 +112,7 @@ def no_directories(fake):
 
 def service_endpoints(fake, registries, firing):
     services = ServiceEndpoints(fake, fake, fake.membership, firing)
-    deploys = DeployEndpoints(fake, registries, lambda: None, fake.secrets)
+    deploys = DeployEndpoints(fake, fake, registries, lambda: None, fake.secrets)
     cloner = ProjectCloner(fake.admitted.proposer, None, None)
     return (
         services,

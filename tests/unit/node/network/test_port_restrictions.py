@@ -12,6 +12,7 @@ from consensus.state.cluster import ClusterState
 from node.core.observed_state_watch import WatchedObservedTable
 from node.mesh import rpc
 from node.network.port_restrictions import PortRestrictions
+from node.services.deploys.reach import Reach
 from node.services.operations import ServiceOperations
 from orca.errors import ConflictError, NodeUnreachableError
 from orca.model.core_api_view import RollbackRequest
@@ -161,11 +162,9 @@ async def test_return_to_a_revision_is_refused_if_it_would_open_a_port(cluster, 
     cluster.state = world.state
     revision = world.state.revision
 
-    unused = "blobs blob_sharing blob_replication secrets encryption images storage egress engine_networks sources"
-    unused += " variables"
     reader = SimpleNamespace(catch_up=trio.lowlevel.checkpoint)
     services = ServiceOperations(
-        world, world.proposer, reader, None, check_ports=check, node_claims=None, **dict.fromkeys(unused.split())
+        world, world.proposer, reader, deploys=None, storage=None, reach=Reach(None), check_ports=check, sources=None
     )
     world.operations = dataclasses.replace(world.operations, check_ports=check)
     ways_back = {

@@ -81,18 +81,25 @@ function failoverPlan({
   );
 }
 
-function confirmDeploy(source, changes, afterDeploy) {
+function harmNotices({ harms = [] }) {
+  return harms.map(({ text }) => notice("bad", withCode(`This deploy ${text}`)));
+}
+
+/** The node rejects the deploy if it would no longer do what `plan` shows. */
+function confirmDeploy(source, plan, changes, afterDeploy) {
   openDialog({
     title: `Deploy ${count(changes.length, "service")}?`,
-    body: () =>
+    body: () => [
       el(
         "ul.effects",
         changes.map(({ service, action }) => el("li", `${ACTIONS[action].label} ${serviceName(service)}`)),
       ),
+      harmNotices(plan),
+    ],
     confirm: "Deploy",
     done: "Deploy started",
     run: async () => {
-      await submit("/v1/deploys", source);
+      await submit("/v1/deploys", { ...source, options: { ...source.options, plan: plan.digest } });
       afterDeploy?.();
       navigate(changes.length === 1 && changes[0].action !== "remove" ? serviceLink(changes[0].service) : "#/services");
     },
@@ -156,13 +163,14 @@ export const DeployForm = component(["draft", "toolbar", "afterDeploy"], (props)
       (plan.refusal && "The cluster would reject this deploy") || (changes.length === 0 && "Nothing would change");
     return card("Plan", [
       plan.refusal && errorBox({ message: plan.refusal }),
+      harmNotices(plan),
       plan.warnings.map((warning) => notice("warn", withCode(capitalize(warning)))),
       plan.services.map(servicePlan),
       plan.failover?.map(failoverPlan),
       el(
         "footer.pager",
         el("span.muted", `${count(changes.length, "service")} to change`),
-        button("Deploy", () => confirmDeploy(source, changes, props.afterDeploy), {
+        button("Deploy", () => confirmDeploy(source, plan, changes, props.afterDeploy), {
           role: "deployer",
           kind: "primary",
           disabled,
