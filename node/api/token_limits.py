@@ -114,6 +114,7 @@ LIMITS: Final = (
         "Deploy, plan, push, scale, stop, restart, promote, roll back and remove them, and lock their project",
         fields={
             DeployRequest: "specs prune keep note lock keep_images has_secret_values builds ticket host_binds "
+            "plan accepts_harm "
             "rehearsal seeds",
             Seed: "digest archive",  # it fills only a bind mount, which is denied
             RehearsalRequest: "check downtime_s exempt budget_bytes allows_outgoing",

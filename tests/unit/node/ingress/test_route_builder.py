@@ -4,9 +4,12 @@ from typing import Any
 
 import msgspec
 
+from node.ingress.certificates.ingress_ca_domains import served_domains
+from node.proxy.routing.route_table import build_route_table
 from orca.model.allocation import Endpoint, Phase
 from orca.model.ids import NodeId, ServiceId
 from orca.model.ingress import IngressSpec
+from orca.model.route_rules import RouteRules
 from orca.model.spec import PortSpec, Protocol, RouteSpec
 from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.scheduler.fake_world import World, make_node
@@ -108,3 +111,47 @@ def test_silent_node_gets_requests_only_as_a_last_resort() -> None:
         heard = {node: make_node(str(node)) for node in alive}
         (service,) = routed_services(world.state, world.statuses, OWN, heard)
         assert sorted(str(target.node) for target in service.targets) == expected
+
+
+def answering(world: World, domain: str) -> tuple[ServiceId, list[int], bool] | None:
+    """Return the service, the ports of the replicas and whether the route is restricted; None without a route."""
+    table = build_route_table(routed_services(world.state, world.statuses, OWN))
+    route = table.match(domain, "/")
+    return route and (route.service, [target.port for target in route.targets], bool(route.rules.allow))
+
+
+def listen(world: World, allocation: Any, port: int) -> None:
+    world.report(allocation.id, Phase.RUNNING, is_ready=True, endpoints=(Endpoint(port=port, host="h", host_port=1),))
+
+
+def test_previous_release_keeps_its_domain_port_and_rules_until_the_new_one_answers() -> None:
+    world = World()
+    world.put(make_spec(ingress=IngressSpec(rules=RouteRules(allow=("10.0.0.0/8",))), **ROUTED))
+    world.settle()
+    (old,) = world.copies()
+    listen(world, old, 80)
+
+    world.put(make_spec(image="web:2", routes=(RouteSpec(domain="b.example"),), ports=(PortSpec(port=81),)))
+    world.think_all()
+    assert answering(world, "a.example") == ("default/web", [80], True)
+    assert answering(world, "b.example") is None, "the old code must not be exposed under the new rules"
+    assert set(served_domains(world.state)) == {"a.example", "b.example"}
+
+    (new,) = (one for one in world.copies() if one.id != old.id)
+    world.settle()
+    listen(world, new, 81)
+    assert answering(world, "a.example") is None
+    assert answering(world, "b.example") == ("default/web", [81], False)
+
+
+def test_domain_changes_hands_once_the_new_service_can_answer() -> None:
+    world = World()
+    world.put(make_spec("a", **ROUTED))
+    world.settle()
+    listen(world, world.copies("default/a")[0], 80)
+
+    world.put(make_spec("a", image="web:2"), make_spec("b", **ROUTED))
+    world.think_all()
+    assert answering(world, "a.example") == ("default/a", [80], False)
+    listen(world, world.copies("default/b")[0], 80)
+    assert answering(world, "a.example") == ("default/b", [80], False)

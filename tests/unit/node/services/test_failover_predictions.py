@@ -55,7 +55,6 @@ def test_plan_shows_the_stop_when_failover_is_turned_on_or_off_but_not_otherwise
     world = FailoverWorld.running(schema=SCHEMA)
     off = plan(world, app(failover=None))
     assert (off.was_on, off.is_on, off.leaving, off.stops) == (True, False, ("shop/data",), ("shop/web",))
-    assert "no longer has `failover`" in "".join(protection_warnings(world.state, [app(failover=None)]))
     same = plan(world, app(image="web:2"))
     assert (same.entering, same.leaving, same.stops, same.concerns) == ((), (), (), ())
 

@@ -2,7 +2,8 @@
 
 import pytest
 
-from node.services.request_to_command import check_quotas, quota_refused
+from node.services.deploys.review import review_data
+from node.services.request_to_command import quota_refused
 from orca.errors import NotFoundError, QuotaExceededError
 from orca.model.core_api_view import DeployRequest
 from orca.model.ids import ProjectName
@@ -32,6 +33,7 @@ async def test_plan_reports_a_quota_violation_before_secrets_are_set() -> None:
     await world.quotas.set(DEFAULT, QuotaRequest(copies=3), by=ANN)
     request = DeployRequest(specs=(make_spec(replicas=4),))
     assert "fits with 3 replicas" in quota_refused(world.state, request)
-    with pytest.raises(QuotaExceededError):
-        check_quotas(world.state, request)
-    check_quotas(world.state, DeployRequest(specs=(make_spec(replicas=3),)))
+    refusal, _ = review_data(world.state, world.state, {}, request, ())
+    assert isinstance(refusal, QuotaExceededError)
+    fitting = DeployRequest(specs=(make_spec(replicas=3),))
+    assert review_data(world.state, world.state, {}, fitting, ()) == (None, ())
