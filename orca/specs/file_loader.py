@@ -236,8 +236,8 @@ class _Loader:
         """Read the files that an earlier deploy has named."""
         stored, base = self.sources.stored, self._files.base
         self.sources.choices = replace(stored.choices, directory=self.sources.checkout.directory)
+        self.sources.borrowed_options.add("-f")
         for key in stored.choices.files:
-            self.sources.borrowed[f"-f {posixpath.normpath(posixpath.join(stored.choices.directory, key))}"] = None
             if key not in stored.contents and not (base / key).exists():
                 raise missing_choice("-f", key)
         return self._read([base / key for key in stored.choices.files], self._files.variables(base))
@@ -290,7 +290,7 @@ class _Loader:
         earlier = self.sources.stored.choices
         profiles = tuple(sorted(self.profiles)) or earlier.profiles
         if not self.profiles:
-            self.sources.borrowed |= dict.fromkeys(f"--profile {name}" for name in profiles)
+            self.sources.borrowed_options.add("--profile")
         listed = "" if profiles else WatchedVariables(variables, self.sources.asked).get("COMPOSE_PROFILES") or ""
         context = Context(
             findings=Findings(sources[0][0], self.budget),

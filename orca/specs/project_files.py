@@ -105,8 +105,8 @@ class ProjectFiles:
         earlier = self.sources.stored.variable_files
         if earlier == (DEFAULT_FILE,):
             return []
+        self.sources.borrowed_options.add("--env-file")
         for key in earlier:
-            self.sources.borrowed[f"--env-file {key}"] = None
             if key not in self.sources.stored.files and not (self.base / key).exists():
                 raise missing_choice("--env-file", key)
         return [_EnvFile(self.base / key, key) for key in earlier]

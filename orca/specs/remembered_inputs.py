@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from orca.errors import NotFoundError
 from orca.model.ids import ProjectName
-from orca.model.sources.variables import DEFAULT_FILE, ProjectVariables, literal
+from orca.model.sources.variables import DEFAULT_FILE, ProjectVariables, literal, with_lines_by_hand
 from orca.specs.replaced_inputs import Comparison, is_first_checkout
 from orca.specs.stored_variables import VariableSources
 
@@ -24,7 +24,7 @@ def to_store(sources: VariableSources, comparisons: Sequence[Comparison]) -> Pro
     for key in (*sources.untracked_lines, *sources.tracked_lines):
         by_hand = [line for line in files.pop(key, ()) if line.by_hand]
         if by_hand or key in sources.untracked_lines:
-            files[key] = (*sources.untracked_lines.get(key, ()), *by_hand)
+            files[key] = with_lines_by_hand(sources.untracked_lines.get(key, ()), by_hand)
 
     now_tracked = sources.tracked_files.keys() | sources.tracked_lines.keys()
     contents = {key: file for key, file in stored.contents.items() if key not in now_tracked}
@@ -104,12 +104,16 @@ def options_of(stored: ProjectVariables) -> list[str]:
 def notices(sources: VariableSources, kept: ProjectVariables, project: ProjectName) -> Iterator[str]:
     """Yield what a user cannot tell from the checkout and the command line. No notice has a value in it."""
     see = f"see `orca secrets ls --project {project}`"
+    options = [option for option in options_of(kept) if option.partition(" ")[0] in sources.borrowed_options]
+    if options:
+        yield f"using the options that {project} remembers: {' '.join(options)}"
+
     inherited = (sources.asked & sources.inherited.keys()) - sources.shell.keys()
     if borrowed := [*sources.borrowed, *sorted(inherited)]:
         yield f"using what {project} has stored, because it is not here: {listed(borrowed)}; {see}"
 
     if dropped := [option for option in options_of(sources.stored) if option not in options_of(kept)]:
-        yield f"{project} no longer uses {listed(dropped)}"
+        yield f"{project} no longer uses {' '.join(dropped)}"
 
     for key, templates in sources.defined.items():
         hidden = {

@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
 from orca.model.sources.variables import TrackedValue, literal
-from orca.specs.stored_variables import VariableSources, looks_secret, templates_of
+from orca.specs.stored_variables import VariableSources, digest_of, looks_secret, templates_of
 
 
 class Comparison(NamedTuple):
@@ -73,9 +73,18 @@ def _compare_env_file(sources: VariableSources, key: str) -> Comparison:
     if before or key in stored.senders:
         harm = f"replaces the stored {key} with {'that of another checkout' if is_kept else 'one from git'}"
     elif is_kept and _is_unexpected(sources, key):
+        names = {name for name in names if not _has_value(sources, key, name)}
         names -= {line.name for line in sources.by_hand(key)}
         harm = f"adds the untracked {key} of another checkout" if names else ""
     return Comparison(key, bool(names), is_kept, harm, tuple(sorted(names)))
+
+
+def _has_value(sources: VariableSources, key: str, name: str) -> bool:
+    """Return whether the project has had this value of a new env file before, from a shell or from git."""
+    stored, templates = sources.stored, sources.defined[key]
+    if name in stored.environment:
+        return literal(stored.environment[name]) == templates[name]
+    return stored.tracked.get(key, {}).get(name, TrackedValue()).deployed == digest_of(templates, name)
 
 
 def _is_unexpected(sources: VariableSources, key: str) -> bool:
@@ -107,8 +116,10 @@ def _compare_file(sources: VariableSources, key: str) -> Comparison:
 def _compare_secrets(sources: VariableSources, digests: Mapping[str, str]) -> Iterator[Comparison]:
     for key, (name, value) in sources.secret_files.items():
         is_changed = digests.get(name) != hashlib.sha256(value).hexdigest()
-        harm = f"replaces the secret {name} with the {key} of another checkout" if name in digests else ""
-        yield Comparison(key, is_changed, harm=harm)
+        is_kept = not sources.is_tracked(key)
+        is_first_use = name not in digests or (key not in sources.stored.senders and is_first_checkout(sources))
+        harm = f"replaces the secret {name} with the {key} {'of another checkout' if is_kept else 'from git'}"
+        yield Comparison(key, is_changed, is_kept, "" if is_first_use else harm)
 
 
 def _compare_shell(sources: VariableSources) -> Iterator[Comparison]:

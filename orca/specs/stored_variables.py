@@ -7,6 +7,7 @@ from the checkout if it is there, and from the project if it is not. Values that
 """
 
 import hashlib
+import re
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -30,6 +31,7 @@ from orca.specs.budget import Budget
 from orca.specs.env_file import Assignment, EnvTextError, read_assignments
 
 _DIGEST_LENGTH: Final = 16
+_REFERENCE: Final = re.compile(r"\$\{?(\w+)")
 
 
 class WatchedVariables(Mapping[str, str]):
@@ -114,16 +116,18 @@ class VariableSources:
     tracked_files: dict[str, bytes] = field(default_factory=dict)
     """The tracked files that the project still remembers from a time when they were not."""
     secret_files: dict[str, tuple[str, bytes]] = field(default_factory=dict)
-    """The name and value of each secret that an untracked file provides."""
+    """The name and value of each secret whose file is untracked, or was at the last deploy."""
     borrowed: dict[str, None] = field(default_factory=dict)
-    """The options, files and secrets that were taken from the project, in order."""
+    """The files and secrets that were taken from the project, in order."""
+    borrowed_options: set[str] = field(default_factory=set)
+    """Which of `-f`, `--profile` and `--env-file` are those of an earlier deploy."""
 
     def is_tracked(self, key: str, *, is_env_file: bool = False) -> bool:
         """Return whether a file that is here counts as tracked."""
         if self.checkout.is_commit or self.checkout.is_repository:
             return self.checkout.is_commit or self.checkout.is_tracked(key)
         # A copy of the checkout without its repository must not make the project forget what pushes need.
-        is_remembered = key in self.stored.contents
+        is_remembered = key in self.stored.senders
         return not (is_env_file or is_remembered or key in self.defined or key.rpartition("/")[2] == DEFAULT_FILE)
 
     def file(self, key: str, local: RememberedFile | None) -> RememberedFile | None:
@@ -152,7 +156,7 @@ class VariableSources:
 
     def note_secret(self, key: str, name: str, value: bytes) -> None:
         """Record that the file `key` is the project's secret `name`, which is stored on its own."""
-        if not self.is_tracked(key):
+        if not self.is_tracked(key) or key in self.stored.senders:
             self.secret_files[key] = name, value
 
     def read(self, key: str, text: str | None, budget: Budget, *, is_raw: bool = False) -> list[Assignment]:
@@ -247,15 +251,17 @@ def templates_of(lines: Iterable[Definition]) -> dict[str, str | None]:
     return {line.name: line.template for line in lines}
 
 
+def digest_of(templates: Mapping[str, str | None], name: str) -> str:
+    """Return a digest of the template of `name`, or an empty string if there is none."""
+    return hashlib.sha256(repr(templates[name]).encode()).hexdigest()[:_DIGEST_LENGTH] if name in templates else ""
+
+
 def _tracked_values(
     deployed: Mapping[str, str | None], committed: Mapping[str, str | None], editor: str
 ) -> dict[str, TrackedValue]:
-    def digest(templates: Mapping[str, str | None], name: str) -> str:
-        return hashlib.sha256(repr(templates[name]).encode()).hexdigest()[:_DIGEST_LENGTH] if name in templates else ""
-
     values = {}
     for name in {**deployed, **committed}:
-        value = TrackedValue(deployed=digest(deployed, name), committed=digest(committed, name))
+        value = TrackedValue(deployed=digest_of(deployed, name), committed=digest_of(committed, name))
         if value.deployed != value.committed:
             value = replace(value, editor=editor, is_credential=looks_secret(name, deployed.get(name) or ""))
         values[name] = value
@@ -272,9 +278,8 @@ def _overridden(lines: Sequence[Assignment], by_hand: Sequence[Definition]) -> l
     result: list[Assignment] = []
     for line in lines:
         own = waiting.pop(line.name, []) if line.name in replaced else [line]
-        if any("$" in assignment.template for assignment in own):
-            for name in [name for name in waiting if any(name in assignment.template for assignment in own)]:
-                result += waiting.pop(name)
+        for name in _REFERENCE.findall(" ".join(assignment.template for assignment in own)):
+            result += waiting.pop(name, [])
         result += own
     return [*result, *(assignment for group in waiting.values() for assignment in group)]
 

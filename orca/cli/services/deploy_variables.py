@@ -132,5 +132,5 @@ def _check_size(project: ProjectName, kept: ProjectVariables, bytes_max: int) ->
         f"the variables and untracked files of {project} take {format_bytes(size)} as stored, and a project can "
         f"remember {format_bytes(bytes_max)}; nothing was changed",
         hint=f"the largest are {', '.join(largest or kept.files) or 'from the shell'}; commit a file that is not "
-        "secret, or drop one that is no longer used with --forget FILE",
+        "secret, mount its directory instead, or drop one that is no longer used with --forget FILE",
     )

@@ -61,6 +61,8 @@ def show_variables(listing: SecretsListing, console: Console) -> None:
         console.line(clean(f"remembered options: {' '.join(listing.options)}"))
     if listing.files:
         console.line(clean(f"remembered files: {', '.join(listing.files)}"))
+    if listing.options or listing.files:
+        console.line("to stop using one, see --forget in `orca deploy --help`", "dim")
 
 
 async def change_variables(

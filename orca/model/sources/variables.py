@@ -7,7 +7,8 @@ marked lines of a file: while a cluster is upgraded, a node of that release can 
 """
 
 import enum
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Sequence
+from operator import itemgetter
 from typing import Final
 
 import msgspec
@@ -156,7 +157,8 @@ class ProjectVariables(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=
         scope = HandScope.PROJECT if key is None else HandScope.FILE
         changed = self._without_lines(name, self._keys_of(name, key), is_by_hand=True)
         key = key or self.variable_files[-1]
-        lines = (*changed.files.get(key, ()), Definition(name=name, template=literal(value), by_hand=scope))
+        line = Definition(name=name, template=literal(value), by_hand=scope)
+        lines = with_lines_by_hand(changed.files.get(key, ()), [line])
         environment = self._environment_without(name, [key])
         return replace(changed, environment=environment, files={**changed.files, key: lines})
 
@@ -187,6 +189,13 @@ class ProjectVariables(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=
         if set(keys).isdisjoint(self.variable_files):
             return self.environment
         return {other: value for other, value in self.environment.items() if other != name}
+
+
+def with_lines_by_hand(lines: Sequence[Definition], by_hand: Sequence[Definition]) -> tuple[Definition, ...]:
+    """Add each line `by_hand` after the last of its name, or else first, where it wins even without its mark."""
+    places = {line.name: index for index, line in enumerate(lines)}
+    placed = [*enumerate(lines), *((places.get(line.name, -1), line) for line in by_hand)]
+    return tuple(line for _, line in sorted(placed, key=itemgetter(0)))
 
 
 def literal(value: str) -> str:

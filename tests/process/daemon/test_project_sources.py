@@ -129,7 +129,7 @@ def test_env_files_secret_files_and_the_shell_are_remembered(project, monkeypatc
         shell.setenv("PERSONAL_TOKEN", "not-for-the-cluster")
         project.deploy("--env-file", "prod.env")
 
-    assert "--env-file prod.env, prod.env, web.env, local.env, secret db, LEVEL" in project.push().good()
+    assert "here: prod.env, web.env, local.env, secret db, LEVEL" in project.push().good()
     assert "secret db" in project.deploy(cwd=project.clone())
     assert project.revision == 1
     assert project.spec["env"] == PRODUCTION | {"LEVEL": "debug", "SMTP": "made-up-key-123", "A": "1"}
@@ -153,7 +153,7 @@ def test_push_keeps_the_compose_files_and_the_mounted_env_file_and_a_rollback_ke
     project.repository.commit({"compose.yaml": f"name: shop\n{SHOP}{mount}", **modes})
     project.repository.write({".env": DOT_ENV + "#" * 600_000})
     project.deploy("-f", "compose.yaml", "-f", "compose.prod.yaml")
-    assert "-f compose.yaml, -f compose.prod.yaml" in project.push().good()
+    assert "remembers: -f compose.yaml -f compose.prod.yaml" in project.push().good()
     assert project.revision == 1
 
     project.deploy("--forget", "file")

@@ -216,6 +216,7 @@ def test_development_values_do_not_replace_those_from_elsewhere(cluster, mine):
     cluster.stored = ProjectVariables()
     cluster.deploy(clone(mine), shell={"SECRET_KEY": "made-up-123"})
     assert len(cluster.deploy(clone(mine, {".env": DEVELOPMENT}))) == 2
+    assert not cluster.deploy(clone(mine, {".env": PRODUCTION}))
 
 
 def test_options_are_remembered_until_they_are_replaced_or_forgotten(cluster, mine):
@@ -232,7 +233,7 @@ def test_options_are_remembered_until_they_are_replaced_or_forgotten(cluster, mi
         assert cluster.given.specs == first
     assert not cluster.push(mine, project="shop-staging")
     assert cluster.given.specs == first
-    assert "-f prod.local.yaml, --env-file prod.local" in cluster.said
+    assert "-f prod.local.yaml --profile jobs --env-file prod.local" in cluster.said
 
     cluster.deploy(mine, "compose.yaml", "jobs.yaml", name="shop-staging")
     assert "no longer uses -f prod.local.yaml" in cluster.said
@@ -309,6 +310,11 @@ def test_untracked_files_that_the_services_need_are_remembered(cluster, mine):
     for name, text in NEEDED.items():
         (harm,) = cluster.deploy(clone(mine, {name: text + ("A=1" if name == ".env" else "# mine")}))
         assert name in harm
+
+    mine.write({"db.local": "placeholder"})
+    mine.git("add", "--force", "db.local")
+    mine.commit({})
+    assert cluster.push(mine) == ["replaces the secret db with the db.local from git"]
 
 
 def test_file_that_is_deployed_before_its_first_commit_follows_git(cluster, mine):
