@@ -117,7 +117,7 @@ def answering(world: World, domain: str) -> tuple[ServiceId, list[int], bool] | 
     """Return the service, the ports of the replicas and whether the route is restricted; None without a route."""
     table = build_route_table(routed_services(world.state, world.statuses, OWN))
     route = table.match(domain, "/")
-    return route and (route.service, [target.port for target in route.targets], bool(route.rules.allow))
+    return route and (route.service, [target.port for target in route.targets], route.care is not None)
 
 
 def listen(world: World, allocation: Any, port: int) -> None:
