@@ -32,6 +32,7 @@ nav:
   - "Guides: apps":
       - deploys.md
       - git.md
+      - environments.md
       - updates.md
       - images.md
       - secrets.md

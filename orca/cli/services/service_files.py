@@ -149,7 +149,7 @@ def _combine(loaded: Mapping[tuple[str, ...], LoadedFile], *, checkout: Path | N
 
 def _unread_warning(path: Path, loaded: LoadedFile, unread: Sequence[Path], *, is_pushed: bool) -> tuple[str, ...]:
     """Name the files that the choice among those of a directory left out, unless the loader already has."""
-    if not path.is_dir():
+    if not path.is_dir() or (loaded.variables is not None and "-f" in loaded.variables.borrowed_options):
         return ()
     mentioned = {one.file for one in loaded.ignored}
     names = [name for one in unread if (name := str(one.relative_to(path))) not in mentioned]
