@@ -207,6 +207,11 @@ def tar_members(root: Path, name: str) -> Generator[tuple[tarfile.TarInfo, IO[by
         yield member, file if member.isreg() else None
 
 
+def link_target(link: Path) -> bytes:
+    """Return the target of a symbolic link as it is written. `Path.readlink` would normalize it. Raises OSError."""
+    return os.readlink(bytes(link))  # noqa: PTH115
+
+
 def remove(path: Path) -> None:
     """Delete a file, link or tree if it exists. Its parent's path has no links. Raises OSError."""
     with suppress(FileNotFoundError), Directory(path.parent) as parent:

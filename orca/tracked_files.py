@@ -6,6 +6,8 @@ every file but the env files counts as tracked.
 
 import os
 import subprocess
+import tempfile
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -34,6 +36,11 @@ class TrackedFiles:
         self._commit = commit
         self._repositories: dict[Path, Path | None] = {}
         self._indexes: dict[Path, _Index] = {}
+
+    @property
+    def is_commit(self) -> bool:
+        """Whether the files are those of a push or webhook."""
+        return self._commit is not None
 
     def is_tracked(self, path: Path, *, is_env_file: bool = False) -> bool:
         """Return whether `path` is a tracked file or link, or a directory that has one. Raises InvalidRequestError.
@@ -65,6 +72,22 @@ class TrackedFiles:
         prefix = f"{path}/"
         return {tuple(file.removeprefix(prefix).split("/")) for file in files if file.startswith(prefix)}
 
+    def ignored(self, root: Path, paths: Collection[Path]) -> list[Path]:
+        """Return those of `paths` that a `.gitignore` file excludes. They need not exist.
+
+        All are at or below `root`, which has no links. Raises InvalidRequestError.
+        """
+        top = self._commit or self.repository_of(root)
+        if top is None or not paths:
+            return []
+        # An empty repository has no index and no settings, so a checkout and a commit give the same result.
+        with tempfile.TemporaryDirectory() as empty:
+            _run_git(top, "init", "--quiet", "--bare", "--template=", empty)
+            options = (f"--git-dir={empty}", "--work-tree=.", "-c", f"core.excludesFile={os.devnull}")
+            names = [f"./{os.path.relpath(path, top)}" for path in paths if _without_links(path) == path]
+            words = ("check-ignore", "--no-index", "-z", "--stdin")
+            return [top / name for name in _run_git(top, *options, *words, names=names)]
+
     def repository_of(self, path: Path) -> Path | None:
         """Return the top directory of the checkout that `path` is in, if any. `path` has no links."""
         if self._commit is not None:
@@ -79,7 +102,8 @@ class TrackedFiles:
 
     def _index_of(self, repository: Path) -> _Index:
         if repository not in self._indexes:
-            files = frozenset(f"{repository}/{name}" for name in _list_files(repository))
+            names = _run_git(repository, "ls-files", "-z", "--cached", "--recurse-submodules")
+            files = frozenset(f"{repository}/{name}" for name in names)
             directories = {str(repository)}
             for file in files:
                 directory = file.rpartition("/")[0]
@@ -109,20 +133,25 @@ def _is_checkout(directory: Path) -> bool:
     return os.path.lexists(marker)
 
 
-def _list_files(repository: Path) -> list[str]:
+def _run_git(repository: Path, *words: str, names: Sequence[str] = ()) -> list[str]:
+    """Give git `names` as its input, and return the names that it prints."""
     # In a git hook, these variables would select the repository that runs the hook.
     selectors = {"GIT_DIR", "GIT_WORK_TREE", "GIT_INDEX_FILE", "GIT_COMMON_DIR"}
     environ = {name: value for name, value in os.environ.items() if name not in selectors}
-    command = ["git", "-C", str(repository), "ls-files", "-z", "--cached", "--recurse-submodules"]
+    command = ["git", "-C", str(repository), *words]
+    given = b"".join(os.fsencode(name) + b"\0" for name in names)
     problem = f"cannot tell which files git tracks in {repository}"
     try:
-        done = subprocess.run(command, env=environ, capture_output=True, timeout=_GIT_TIMEOUT_S, check=False)  # noqa: S603
+        done = subprocess.run(  # noqa: S603
+            command, input=given, env=environ, capture_output=True, timeout=_GIT_TIMEOUT_S, check=False
+        )
     except FileNotFoundError as error:
         raise InvalidRequestError(f"{problem}: git is not installed", hint="install git") from error
     except (OSError, subprocess.TimeoutExpired) as error:
         raise InvalidRequestError(f"{problem}: {error}") from error
 
-    if done.returncode:
+    found_nothing = done.returncode == 1 and "check-ignore" in words
+    if done.returncode and not found_nothing:
         lines = done.stderr.decode(errors="replace").splitlines()
         reason = next((line for line in lines if line.startswith("fatal: ")), last_line(done.stderr))
         hint = "run `git status` there as this user, and correct what it reports"

@@ -52,3 +52,5 @@ class SchemaGate:
     WEBHOOK_SOURCES: Final = 7  # a webhook records the outcome of its last deploy
 
     REMEMBERED_INPUTS: Final = 8  # a project's variables may be larger, and a deploy that changes no service pins them
+
+    SENT_FILES: Final = 8  # every node updates the tracked files that a revision names

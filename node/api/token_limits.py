@@ -28,7 +28,7 @@ from orca.model.registry_credentials import RegistryCredentials
 from orca.model.rollout_settings import DeploySpec, JobSpec
 from orca.model.route_rules import AskSpec, RateSpec, RedirectSpec, RouteRules
 from orca.model.scaling import ScaleSpec
-from orca.model.sources.directories import Seed
+from orca.model.sources.directories import Checkout, Permissions, Seed
 from orca.model.sources.variables import Choices, Definition, ProjectVariables, RememberedFile, TrackedValue
 from orca.model.spec import (
     ContainerImage,
@@ -116,7 +116,9 @@ LIMITS: Final = (
             DeployRequest: "specs prune keep note lock keep_images has_secret_values builds ticket host_binds "
             "plan accepts_harm "
             "rehearsal seeds",
-            Seed: "digest archive",  # it fills only a bind mount, which is denied
+            Seed: "digest archive checkout",  # it fills only a bind mount, which is denied, or a preview's volume
+            Checkout: "name manifests equals_seed permissions",
+            Permissions: "uid gid mode is_deliberate",
             RehearsalRequest: "check downtime_s exempt budget_bytes allows_outgoing",
             ServiceSpec: "name project source ports routes restart stop_timeout_s drain_timeout_s ingress labels "
             "disconnect deploy depends_on log schedule singleton backup postgres network files updates",

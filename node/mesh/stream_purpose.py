@@ -42,6 +42,7 @@ class Purpose(enum.Enum):
     GATE = "gate"
     LINK_CHECK = "link_check"
     SEED = "seed"
+    SENT_FILES = "sent_files"
 
     @property
     def priority(self) -> Priority:

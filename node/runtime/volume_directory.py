@@ -21,6 +21,8 @@ from orca.atomic_files import replace_file, sync_directory
 from orca.model.storage import COPIES
 from orca.safe_paths import Directory
 
+MARKER_ATTRIBUTE: Final = "user.orca.files"
+"""The extended attribute that says which tracked files Orca has sent to a directory."""
 _INSTALLED: Final = "installed"
 """Holds the path, relative to its own directory, that the volume's files came from."""
 _SEAL: Final = ".seal"
@@ -247,6 +249,8 @@ def _move_entries(source: Path, target: Path, *, replaces_metadata: bool) -> Non
         if copies_metadata:
             info = old.pinned.stat()
             os.chown(new.pinned, info.st_uid, info.st_gid)
+            with suppress(OSError):  # it describes the files that are being replaced
+                os.removexattr(new.pinned, MARKER_ATTRIBUTE)
             shutil.copystat(old.pinned, new.pinned)
         for entry in list(old.pinned.iterdir()):
             if entry.name != COPIES and (replaces_metadata or entry.name != "lost+found"):

@@ -160,11 +160,11 @@ class ReplicaRunner:
             case _:
                 assert_never(effect)
 
-    async def workload(self, assignment: Assignment) -> Workload:
+    async def workload(self, assignment: Assignment, *, is_starting: bool = False) -> Workload:
         """Prepare a start. Raises NotAvailableError."""
         if self.early is not None:
             await self.early.wait(assignment.allocation.id)
-        return await self._builder.build(assignment)
+        return await self._builder.build(assignment, is_starting=is_starting)
 
     async def drain(self, assignment: Assignment, timeout_s: float) -> None:
         """Prepare a stop."""

@@ -10,13 +10,17 @@ from node.app_data.backups.restore_locks import RestoreLocks
 from node.app_data.endpoints.compose_projects import ComposeProjectEndpoints
 from node.app_data.failover_setup import Failover
 from node.app_data.volume_setup import transfer_context, volume_feature
-from node.app_data.volumes.api_operations import StorageService
+from node.app_data.volumes.api_operations import ProjectFiles, StorageService
 from node.app_data.volumes.bind_path_inspection import PathSurvey
 from node.app_data.volumes.compose_adoption import ComposeAdoption, PortHandover
 from node.app_data.volumes.mounts import Mounts
 from node.app_data.volumes.previous_writers import PreviousWriters
 from node.app_data.volumes.seeding import Seeder
+from node.app_data.volumes.sent_files.archives import Archives
+from node.app_data.volumes.sent_files.messages import review_rpc
+from node.app_data.volumes.sent_files.updater import FileUpdater
 from node.app_data.volumes.transfer.context import TransferContext
+from node.app_data.volumes.transfer.local_volumes import LocalVolumes
 from node.app_data.volumes.volume_monitor import VolumeMonitor
 from node.cluster.setup import ClusterServices
 from node.core.egress import Egress
@@ -47,8 +51,18 @@ from orca.model.failover import WriteHold
 from orca.model.sources.directories import ROOT_SUFFIX
 
 
+def _file_updater(context: NodeContext, cluster: ClusterServices, runtimes: Runtimes) -> FileUpdater:
+    replica = cluster.replica
+    docker_paths = None if runtimes.docker is None else runtimes.docker.volume_paths
+    volumes = LocalVolumes(docker_paths, context.data_path / "volumes", runtimes.volumes, lambda: replica.state)
+    archives = Archives(context.blobs, cluster.blob_sharing, context.data_path / "sent-files")
+    return FileUpdater(
+        context.identity.node, lambda: replica.state, lambda: context.observed.statuses, volumes, archives
+    )
+
+
 def _workload_builder(
-    context: NodeContext, cluster: ClusterServices, runtimes: Runtimes, restores: RestoreLocks
+    context: NodeContext, cluster: ClusterServices, runtimes: Runtimes, restores: RestoreLocks, updater: FileUpdater
 ) -> WorkloadBuilder:
     replica, files = cluster.replica, context.data_path / "files"
     engine = None if runtimes.docker is None else runtimes.docker.volume_data
@@ -60,7 +74,9 @@ def _workload_builder(
         files=WorkloadFiles(
             files, context.blobs.path, name=str(context.identity.node), memory=memory_places(os.environ, os.geteuid())
         ),
-        mounts=Mounts(context.clock, replica, runtimes.volumes, engine, files, context.blobs.path),
+        mounts=Mounts(
+            context.clock, replica, runtimes.volumes, engine, files, context.blobs.path, updater.before_start
+        ),
         previous_writers=PreviousWriters(lambda: replica.state, context.observed),
         state=lambda: replica.state,
         images=None if runtimes.docker is None else runtimes.docker.inventory,
@@ -103,7 +119,8 @@ class Workloads:
         node, clock, replica, observed = context.identity.node, context.clock, cluster.replica, context.observed
         secrets = cluster.secrets
         engine = None if runtimes.docker is None else runtimes.docker.volume_data
-        builder = _workload_builder(context, cluster, runtimes, restores)
+        self._updater = _file_updater(context, cluster, runtimes)
+        builder = _workload_builder(context, cluster, runtimes, restores, self._updater)
         self._logs = _log_recorder(context, cluster, runtimes)
         self.on_log_lines = self._logs.on_lines
         archive = LocalSearch(node, context.identity.name, self._logs)
@@ -136,9 +153,11 @@ class Workloads:
         self._survey = PathSurvey(node, cluster.mesh, cluster.other_nodes, engine)
         compose = None if runtimes.docker is None else runtimes.docker.compose
         self._adoption = ComposeAdoption(node, context.identity.name, clock, replica, compose, web_ports)
-        self._seeder = Seeder(cluster.mesh, context.blobs, cluster.blob_sharing)
+        self._seeder = Seeder(cluster.mesh, context.blobs, cluster.blob_sharing, self._updater)
+        self._reviews = review_rpc(cluster.mesh, self._updater.review)
+        files = ProjectFiles(seed=self._seeder.rpc.call, review=self._reviews.call, sent_to=self._updater.sent_to)
         directories = f"{context.data_path.absolute()}{ROOT_SUFFIX}"
-        self.storage = StorageService(node, clock, replica, self._survey.run, self._seeder.rpc.call, directories)
+        self.storage = StorageService(node, clock, replica, self._survey.run, files, directories)
         self._volume_monitor = VolumeMonitor(
             node,
             clock,
@@ -211,11 +230,13 @@ class Workloads:
                 Purpose.INSPECTION: self.inspector.rpc.serve,
                 Purpose.STORAGE: self._survey.serve,
                 Purpose.SEED: self._seeder.rpc.serve,
+                Purpose.SENT_FILES: self._reviews.serve,
                 Purpose.LEASES: runner.singletons.rpc.serve,
             },
             early_tasks={"singleton leases": runner.singletons.run, "disconnect watch": runner.isolation.run},
             tasks={
                 "volume monitor": self._volume_monitor.run,
+                "tracked files": partial(self._updater.run, cluster.changes.decided),
                 "volume ownership": runner.ownership.confirm,
                 "database members": runner.members.run,
                 "log archive": self._logs.run,

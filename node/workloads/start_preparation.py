@@ -41,7 +41,7 @@ class WorkloadBuilder:
     state: Callable[[], ClusterState]
     images: ImageInventory | None
 
-    async def build(self, assignment: Assignment) -> Workload:
+    async def build(self, assignment: Assignment, *, is_starting: bool = False) -> Workload:
         """Return the workload, with the spec's files written. Raises NotAvailableError."""
         allocation, spec = assignment.allocation, assignment.spec
         await self.restores.wait_for(spec, allocation.slot)
@@ -57,6 +57,8 @@ class WorkloadBuilder:
             revealed = replace(revealed, source=replace(revealed.source, hostname=hostname))
         if (preview := self.state().project_copies.get(spec.project)) is not None:
             revealed = await as_preview_of(preview.source, revealed, allocation.slot)
+        must_wait = assignment.permit.must_wait
+        mounted = await self.mounts.prepare(allocation, revealed, must_wait=must_wait, is_starting=is_starting)
         return Workload(
             allocation=allocation.id,
             service=allocation.service,
@@ -65,7 +67,7 @@ class WorkloadBuilder:
             slot=allocation.slot,
             cluster=self.identity.cluster,
             node=self.identity.node,
-            spec=await self.mounts.prepare(allocation, revealed, must_wait=assignment.permit.must_wait),
+            spec=mounted,
             files_dir=directory,
             secrets=secrets,
             fence=assignment.permit.fence,

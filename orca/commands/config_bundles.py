@@ -21,6 +21,7 @@ from orca.model.units import format_bytes
 from orca.specs.budget import Budget
 from orca.specs.local_files import check_inside
 from orca.specs.relative_binds import RelativeBind
+from orca.tracked_files import TrackedFiles
 
 _ENTRY_STEPS: Final = 5
 
@@ -49,11 +50,15 @@ def ship_config(
     above_written = {parent for path in written for parent in path.parents}
     digests: dict[Path, BlobDigest] = {}
     budget = Budget()
+    tracked = TrackedFiles(checkout)
     for bind in configs:
         try:
             path = safe_paths.resolve(Path(bind.mount.source), lambda directory, _link: directory in written)
-            if path in above_written or not written.isdisjoint((path, *path.parents)):
+            if path in above_written or path in written:
                 continue  # a snapshot would never show what the writer adds
+            is_remembered = bind.mount.source in remembered
+            if not written.isdisjoint(path.parents) and not _is_left_out(bind, path, tracked, is_remembered):
+                continue  # it arrives with the tracked files of that directory, and is shared with the writer
             if path not in digests:
                 bundle = remembered.get(bind.mount.source) or _pack(path, budget, is_checkout=checkout is not None)
                 digests[path] = BlobDigest(f"sha256:{hashlib.sha256(bundle).hexdigest()}")
@@ -61,7 +66,7 @@ def ship_config(
         except (OSError, ValueError) as error:
             if budget.exceeded:
                 raise InvalidRequestError(f"{bind.where}: cannot ship {bind.written}: {budget.exceeded}") from error
-            warnings.append(f"{bind.where}: {bind.written} is not shipped and must exist on a node: {error}")
+            warnings.append(f"{bind.where}: {bind.written} is not shipped, and stays a path on one node: {error}")
             continue
         shipped[bind.service, bind.mount.target] = replace(
             bind.mount, source=bind.written, content=digests[path], read_only=True, options=_shipped_options(bind.mount)
@@ -78,6 +83,13 @@ def ship_config(
     if checkout is None:
         warnings += _snapshot_warnings(packed)
     return replace(given, specs=specs, blobs=blobs, host_binds=_host_binds(packed), warnings=tuple(warnings))
+
+
+def _is_left_out(bind: RelativeBind, path: Path, tracked: TrackedFiles, is_remembered: bool) -> bool:
+    """Return whether `bind` is a `:ro` file that no deploy would send with the writable directory around it."""
+    if not bind.mount.read_only or bind.is_data_file():
+        return False
+    return is_remembered or (path.is_file() and not tracked.is_tracked(path))
 
 
 def _host_binds(binds: Sequence[RelativeBind]) -> dict[ServiceId, tuple[MountSpec, ...]]:

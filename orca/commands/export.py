@@ -11,6 +11,7 @@ from orca.client.backups import write_atomically
 from orca.commands.name_resolution import select_services
 from orca.errors import ConflictError, InvalidRequestError, NotFoundError
 from orca.model.job_derivation import is_run
+from orca.model.sources.sent_files import with_files_labels
 from orca.model.spec import ServiceSpec, blobs_of
 from orca.specs.service_file_export import export_specs
 from orca.specs.stored_content import blob_path
@@ -20,7 +21,8 @@ async def running_specs(client: NodeClient, names: Sequence[str], project: str |
     """Return the specs of the named services, or else of all except generated runs. Raises NotFoundError."""
     services = select_services(names, (await client.services()).services, project)
     specs = [(await client.service(one.id)).spec for one in services]
-    specs = [spec for spec in specs if names or not is_run(spec)]
+    # The file mounts a project's directories by their host paths, and a deploy of it leaves their files alone.
+    specs = [with_files_labels(spec, {}) for spec in specs if names or not is_run(spec)]
     if not specs:
         raise NotFoundError("no services to export" + (f" in project {project}" if project else ""), hint="see orca ls")
     return specs

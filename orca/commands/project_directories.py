@@ -1,55 +1,49 @@
-"""Give a deploy's relative binds the paths at which their project has them, and send the files of the new ones."""
+"""Give a deploy's relative binds the paths at which their project has them, and add their files to the deploy."""
 
-import hashlib
-import io
 import os
 import posixpath
-import stat
-import tarfile
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
-from typing import Final
 
 import trio
 from msgspec.structs import replace
 
-from orca import safe_paths
 from orca.client import NodeClient
 from orca.commands.deploy import DeployInput
-from orca.errors import ForbiddenError, InvalidRequestError, PayloadTooLargeError
-from orca.model.ids import BlobDigest, ProjectName, ServiceId, split_service_id
+from orca.commands.directory_contents import Contents, LocalDirectory
+from orca.errors import ForbiddenError
+from orca.model.harm import Harm, HarmKind
+from orca.model.ids import ProjectName, ServiceId, split_service_id
 from orca.model.sources.directories import (
-    GIT_PLACEHOLDERS,
+    DirectoriesReply,
     DirectoriesRequest,
     DirectoryMount,
     ProjectDirectory,
     RelativeDirectory,
-    Seed,
 )
+from orca.model.sources.sent_files import FilesLabel, files_labels, with_files_labels
 from orca.model.spec import MountSpec
-from orca.model.storage import COPIES
-from orca.model.units import format_bytes
 from orca.specs.relative_binds import RelativeBind
-
-UNASKED_BYTES_MAX: Final = 16 * 2**20
-SEED_BYTES_MAX: Final = 250 * 2**20
-"""The archive is one blob, and so this is a little less than a node accepts."""
-_ENTRY_BYTES: Final = 4 * tarfile.BLOCKSIZE  # the headers and the padding of an entry
-_NO_FILES: Final = "none"
-_START_EMPTY: Final = "to start empty, move it away for this deploy, or mount a named volume"
+from orca.tracked_files import TrackedFiles
 
 
 @dataclass(frozen=True)
 class Upload:
-    """How the files of a new directory are sent. A plan only measures them, and a preview has another project's.
-
-    `confirm` gets a question about a large upload, and may raise to prevent it.
-    """
+    """How the files of a new directory are sent. A plan only measures them, and a preview has `data_from` another."""
 
     is_plan: bool = False
-    is_preview: bool = False
-    confirm: Callable[[str], Awaitable[None]] | None = None
+    data_from: ProjectName | None = None
+
+
+@dataclass(frozen=True)
+class LocalSources:
+    """Where a deploy's files are. A commit has no `service_files`, because its files do not stay."""
+
+    service_files: Sequence[str]
+    tracked: TrackedFiles
+    env_files: Collection[Path] = ()
 
 
 @dataclass
@@ -67,39 +61,65 @@ class _Directory:
         return bind.mount.source.removeprefix(self.local).lstrip("/")
 
 
-@dataclass(frozen=True)
-class _Files:
-    """The local files of a directory. `digest` is empty if it has none that are worth sending."""
-
-    count: int
-    size: int
-    digest: str
-
-
 async def with_project_directories(
-    client: NodeClient, given: DeployInput, binds: Sequence[RelativeBind], service_files: Sequence[str], upload: Upload
+    client: NodeClient, given: DeployInput, binds: Sequence[RelativeBind], sources: LocalSources, upload: Upload
 ) -> DeployInput:
-    """Return `given` with the project's own paths.
-
-    A commit has no `service_files`, because its files do not stay.
-    """
+    """Return `given` with the project's own paths, and with the files that go there. Raises OrcaError."""
     unshipped = {(spec.id, mount.target) for spec in given.specs for mount in spec.mounts if mount.content is None}
     offered = {(service, mount.target) for service, mounts in given.host_binds.items() for mount in mounts}
     paths: dict[tuple[ServiceId, str], str] = {}
     for project in dict.fromkeys(spec.project for spec in given.specs):
         own = [bind for bind in binds if split_service_id(bind.service)[0] == project]
         directories = _group(bind for bind in own if _place_of(bind) in unshipped | offered)
-        found, is_preview = await _find(client, project, directories, service_files)
-        for directory, place in zip(directories, found, strict=False):
-            # A path that no service writes to is not the project's data, unless it has been mounted already.
-            written = [bind for bind in directory.binds if not bind.mount.read_only and _place_of(bind) in unshipped]
-            if not written and not place.is_mounted:
+        reply = await _find(client, project, directories, sources.service_files, upload.data_from)
+        for directory, place in zip(directories, reply.directories, strict=False):
+            host_binds = [bind for bind in directory.binds if _place_of(bind) in unshipped]
+            if not await _belongs_to_project(directory, host_binds, place):
                 continue
             for bind in directory.binds:
                 paths[_place_of(bind)] = posixpath.normpath(posixpath.join(place.path, directory.below(bind)))
-            if written and not (place.is_local or is_preview or upload.is_preview):
-                given = await _with_files(given, directory, place, upload)
-    return _with_paths(given, paths, keeps_local=bool(service_files))
+
+            is_preview = reply.is_preview or upload.data_from is not None
+            if is_preview or not place.is_local:
+                local = await _local_directory(directory, place, sources)
+                is_seeded = place.is_new and not is_preview and await _can_seed(directory)
+                read = partial(
+                    local.contents, is_seeded=is_seeded, sends_tracked=reply.updates_files, is_plan=upload.is_plan
+                )
+                contents = await trio.to_thread.run_sync(read)
+                if not is_preview:
+                    contents.warnings[:0] = _place_warnings(directory, place)
+                else:
+                    contents.warnings.clear()  # they are about a path that a preview does not use
+                given = _with_contents(given, directory, place, contents)
+    return _with_paths(given, paths, keeps_local=bool(sources.service_files))
+
+
+async def _belongs_to_project(
+    directory: _Directory, host_binds: Sequence[RelativeBind], place: ProjectDirectory
+) -> bool:
+    """A path that no service writes to does only if it is mounted already, or is too large to be shipped."""
+    if place.is_mounted or place.sent or any(not bind.mount.read_only for bind in host_binds):
+        return True
+    local = trio.Path(directory.local)
+    return bool(host_binds) and place.is_new and (await local.is_dir() or await local.is_file())
+
+
+async def _can_seed(directory: _Directory) -> bool:
+    """With `data = false`, a directory is created on whichever node runs the service, with only its tracked files."""
+    return any(bind.mount.is_data for bind in directory.binds) and await trio.Path(directory.local).exists()
+
+
+async def _local_directory(directory: _Directory, place: ProjectDirectory, sources: LocalSources) -> LocalDirectory:
+    return LocalDirectory(
+        root=Path(await trio.to_thread.run_sync(os.path.realpath, directory.local)),
+        where=directory.outermost.where,
+        written=directory.outermost.written,
+        place=place,
+        mounted={directory.below(bind) for bind in directory.binds},
+        tracked=sources.tracked,
+        env_files=sources.env_files,
+    )
 
 
 def _place_of(bind: RelativeBind) -> tuple[ServiceId, str]:
@@ -117,11 +137,15 @@ def _group(binds: Iterable[RelativeBind]) -> list[_Directory]:
 
 
 async def _find(
-    client: NodeClient, project: ProjectName, directories: Sequence[_Directory], service_files: Sequence[str]
-) -> tuple[Sequence[ProjectDirectory], bool]:
-    """Return the place of each directory, and whether the project is a preview; no places if the node cannot tell."""
+    client: NodeClient,
+    project: ProjectName,
+    directories: Sequence[_Directory],
+    service_files: Sequence[str],
+    source: ProjectName | None,
+) -> DirectoriesReply:
+    """Return the place of each directory; no places if the node cannot tell."""
     if not directories:
-        return (), False
+        return DirectoriesReply(directories=())
     asked = []
     for directory in directories:
         mounts = (
@@ -134,10 +158,15 @@ async def _find(
 
     request = DirectoriesRequest(directories=tuple(asked), service_files=tuple(service_files))
     try:
-        reply = await client.about_sources.directories(project, request)
+        return await client.about_sources.directories(project, request)
     except ForbiddenError:  # a preview that this token is about to create
-        return (), False
-    return reply.directories, reply.is_preview
+        if source is None:
+            return DirectoriesReply(directories=())
+
+    # The token may ask about the source, and the reply says what the cluster can do.
+    reply = await client.about_sources.directories(source, request)
+    places = (ProjectDirectory(path=directory.local, is_new=True) for directory in directories)
+    return replace(reply, directories=tuple(places), is_preview=True)
 
 
 def _with_paths(given: DeployInput, paths: Mapping[tuple[ServiceId, str], str], *, keeps_local: bool) -> DeployInput:
@@ -153,98 +182,29 @@ def _with_paths(given: DeployInput, paths: Mapping[tuple[ServiceId, str], str], 
     return replace(given, specs=specs, host_binds=host_binds)
 
 
-async def _with_files(
-    given: DeployInput, directory: _Directory, place: ProjectDirectory, upload: Upload
+def _place_warnings(directory: _Directory, place: ProjectDirectory) -> list[str]:
+    if place.is_new or place.is_mounted:
+        return []
+    return [f"{directory.outermost.where}: {directory.outermost.written} is {place.path}, which exists already"]
+
+
+def _with_contents(
+    given: DeployInput, directory: _Directory, place: ProjectDirectory, contents: Contents
 ) -> DeployInput:
-    """Add the local files of a new directory to the deploy, or say that they stay behind."""
-    bind = directory.outermost
-    local = Path(await trio.to_thread.run_sync(os.path.realpath, directory.local))
-    name = f"{bind.where}: {bind.written}"
-    if not (place.is_new or place.is_mounted):
-        given = replace(given, warnings=(*given.warnings, f"{name} is {place.path}, which exists already"))
-    if not await trio.Path(local).exists():
-        return given
+    outermost = directory.outermost
+    labels: dict[ServiceId, dict[str, FilesLabel]] = {}
+    for bind in directory.binds:
+        if (blob := contents.files.get(directory.below(bind))) is not None:
+            labels.setdefault(bind.service, {})[bind.mount.target] = FilesLabel(blob)
+    specs = tuple(with_files_labels(spec, files_labels(spec) | labels.get(spec.id, {})) for spec in given.specs)
 
-    # With `data = false`, a directory is created empty on whichever node runs the service.
-    if not place.is_new or not any(one.mount.is_data for one in directory.binds):
-        if not await trio.to_thread.run_sync(_has_changed, local, place.seed):
-            return given
-        state = "have changed, but are" if place.seed else "are"
-        warning = (
-            f"{name}: the files here {state} not sent, because the project's own are in {place.path}; "
-            "only if it is configuration that no service writes, mount it with `:ro` to ship it with every deploy"
-        )
-        return replace(given, warnings=(*given.warnings, warning))
-
-    try:
-        files = await trio.to_thread.run_sync(_survey, local)
-        amount = f"{files.count} file{'' if files.count == 1 else 's'}, {format_bytes(files.size)}"
-        if files.size > UNASKED_BYTES_MAX and not upload.is_plan and upload.confirm is not None:
-            limit = format_bytes(UNASKED_BYTES_MAX)
-            await upload.confirm(f"{bind.written} is new and has more than {limit}. Send {amount} to the server?")
-        archive = b"" if upload.is_plan else await trio.to_thread.run_sync(_pack, local)
-    except OSError as error:
-        message = f"{name} is new, and its files cannot be sent: {error.filename}: {error.strerror}"
-        raise InvalidRequestError(message, hint=f"make them readable; or {_START_EMPTY}") from error
-    except PayloadTooLargeError as error:
-        hint = f"copy it to {place.path} on one server, for example with rsync; or {_START_EMPTY}"
-        raise PayloadTooLargeError(f"{name} is new, and {error.message}", hint=hint) from error
-
-    digest = BlobDigest(f"sha256:{hashlib.sha256(archive).hexdigest()}")
-    seed = Seed(digest=files.digest or _NO_FILES, archive=digest if archive else None)
-    warning = f"{name} is new, and starts in {place.path} with what is here ({amount}); later deploys leave it alone"
+    project = split_service_id(outermost.service)[0]
+    harms = (Harm(kind=HarmKind.UNTRACKED_FILES, project=project, text=contents.harm),) if contents.harm else ()
     return replace(
         given,
-        blobs={**given.blobs, digest: archive} if archive else given.blobs,
-        seeds={**given.seeds, place.path: seed},
-        warnings=(*given.warnings, warning),
+        specs=specs,
+        blobs=given.blobs | contents.blobs,
+        seeds=given.seeds if contents.seed is None else given.seeds | {place.path: contents.seed},
+        warnings=(*given.warnings, *contents.warnings),
+        harms=(*given.harms, *harms),
     )
-
-
-def _has_changed(local: Path, seed: str) -> bool:
-    """Return whether `local` has files, and others than those that the directory started with. Blocks."""
-    try:
-        return _survey(local).digest not in {"", seed}
-    except (OSError, PayloadTooLargeError):  # no directory has started with such files
-        return True
-
-
-def _survey(local: Path) -> _Files:
-    """Measure and hash what git would keep of the files. Blocks, and raises OSError or PayloadTooLargeError."""
-    digest = hashlib.sha256()
-    count = size = archive_size = 0
-    has_files = False
-    for parts, status, file, link in safe_paths.walk(local):
-        if _is_copy(parts):
-            continue
-        length = 0 if file is None else status.st_size
-        archive_size += _ENTRY_BYTES + length
-        if archive_size > SEED_BYTES_MAX:
-            raise PayloadTooLargeError(f"has more than the {format_bytes(SEED_BYTES_MAX)} that a deploy can send")
-        if file is None and not link:
-            continue
-        count += 1
-        size += length
-        is_placeholder = parts[-1] in GIT_PLACEHOLDERS if parts else not length
-        if is_placeholder or ".git" in parts:
-            continue
-
-        has_files = True
-        content = link if file is None else hashlib.file_digest(file, "sha256").hexdigest()  # type: ignore[arg-type]
-        digest.update(repr((parts, bool(status.st_mode & stat.S_IXUSR), content)).encode())
-    return _Files(count, size, f"sha256:{digest.hexdigest()}" if has_files else "")
-
-
-def _pack(local: Path) -> bytes:
-    """Return the files as a tar archive, with their modes and numeric owners. Blocks, and raises OSError."""
-    buffer = io.BytesIO()
-    with tarfile.open(fileobj=buffer, mode="w") as tar:
-        for member, file in safe_paths.tar_members(local, "files"):
-            if not _is_copy(member.name.split("/")):
-                tar.addfile(member, file)
-    return buffer.getvalue()
-
-
-def _is_copy(parts: Sequence[str]) -> bool:
-    """Return whether a path belongs to the data that Orca has set aside in a checkout."""
-    return any(part.endswith(COPIES) for part in parts)

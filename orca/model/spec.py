@@ -38,6 +38,10 @@ from orca.model.updates.setting import UpdateSetting
 from orca.model.volume_backup_setting import SavingSpec
 
 TEMPLATE_DIGITS = 16
+FILES_LABEL = "orca.files:"
+"""With the target of a mount, this names the label for its tracked files; see `orca.model.sources.sent_files`."""
+FOUND_IN_PLACE = " found"
+"""Follows the digest in such a label if the replicas already ran with those files."""
 
 
 class RuntimeKind(enum.Enum):
@@ -553,6 +557,8 @@ def blobs_of(spec: ServiceSpec) -> tuple[BlobDigest, ...]:
     """Return the blobs that `spec` references."""
     files = tuple(file.content for file in spec.files if file.content is not None)
     files += tuple(mount.content for mount in spec.mounts if mount.content is not None)
+    sent = (value for name, value in spec.labels.items() if name.startswith(FILES_LABEL))
+    files += tuple(BlobDigest(value.removesuffix(FOUND_IN_PLACE)) for value in sent)
     return (spec.source.module, *files) if isinstance(spec.source, WasmModule) else files
 
 
@@ -636,6 +642,11 @@ def template_of(spec: ServiceSpec) -> bytes:
     for mount in plain.get("mounts", ()):
         for key in ("shared", "is_data", "must_exist"):  # a running replica does not depend on these
             mount.pop(key, None)
+    for name, value in spec.labels.items():
+        if name.startswith(FILES_LABEL) and value.endswith(FOUND_IN_PLACE):
+            del plain["labels"][name]
+    if not plain.get("labels"):
+        plain.pop("labels", None)
     return msgspec.json.encode(plain, order="deterministic")
 
 

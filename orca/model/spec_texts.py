@@ -6,7 +6,7 @@ from typing import Any, Final, NamedTuple, TypeVar, cast
 import msgspec
 
 from orca.model.job_derivation import DEPLOY_JOB, EVENT_VARIABLE, ONE_OFF, SCHEDULED
-from orca.model.spec import ServiceSpec
+from orca.model.spec import FILES_LABEL, ServiceSpec
 
 _Part = TypeVar("_Part")
 _Tree = dict[str, "_Tree"]
@@ -77,6 +77,10 @@ def _replace_in(part: _Part, tree: _Tree, prefix: str, change: Callable[[TextFie
     return cast("_Part", msgspec.structs.replace(cast("msgspec.Struct", part), **changed)) if changed else part
 
 
+def _is_generated(key: str) -> bool:
+    return key in _GENERATED_KEYS or key.startswith(FILES_LABEL)
+
+
 def _replace_value(value: Any, tree: _Tree, path: str, change: Callable[[TextField], tuple[str, ...]]) -> Any:
     if isinstance(value, msgspec.Struct):
         return _replace_in(value, tree, f"{path}.", change)
@@ -84,7 +88,7 @@ def _replace_value(value: Any, tree: _Tree, path: str, change: Callable[[TextFie
         return tuple(_replace_in(item, tree, f"{path}.{index}.", change) for index, item in enumerate(value))
     if isinstance(value, dict):
         return {
-            key: text if key in _GENERATED_KEYS else change(TextField(f"{path}.{key}", key, (text,)))[0]
+            key: text if _is_generated(key) else change(TextField(f"{path}.{key}", key, (text,)))[0]
             for key, text in value.items()
         }
     return change(TextField(path, "", (value,)))[0] if isinstance(value, str) else change(TextField(path, "", value))

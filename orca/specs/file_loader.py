@@ -297,6 +297,7 @@ class _Loader:
             files=FileAccess(partial(self._files.read, directory), self.sources, partial(self._files.key, directory)),
             project=self.project or (project_of(directory.name) if directory.parent.name == _TREE else None),
             environment=variables,
+            working_directory=posixpath.relpath((self.root if self.root.is_dir() else Path()).resolve(), directory),
             profiles=frozenset(profiles or filter(None, map(str.strip, listed.split(",")))),
             directory=str(directory),
         )

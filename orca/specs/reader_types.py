@@ -132,7 +132,7 @@ class Context(msgspec.Struct, frozen=True, kw_only=True):
     """Everything a reader needs besides the document.
 
     `directory` is the file's absolute directory, or None for API requests. `failover` and `updates` are the file's
-    top-level settings, which its services inherit.
+    top-level settings, which its services inherit. `working_directory` leads from `directory` to that of `${PWD}`.
     """
 
     findings: Findings
@@ -141,6 +141,7 @@ class Context(msgspec.Struct, frozen=True, kw_only=True):
     environment: Mapping[str, str]
     profiles: frozenset[str]
     directory: str | None = None
+    working_directory: str = "."
     failover: FailoverSpec | None = None
     updates: UpdateSetting | None = None
 

@@ -38,6 +38,10 @@ class RelativeBind(msgspec.Struct, frozen=True, kw_only=True):
         is_in_etc = "/etc/" in self.mount.target and not any(map(_DATA_NAME.fullmatch, names))
         return not self.asks_to_write and (is_in_etc or any(map(_CONFIG_NAME.fullmatch, names)))
 
+    def is_data_file(self) -> bool:
+        """Return whether the name is clearly that of a file that an application writes, such as a database."""
+        return _DATA_NAME.fullmatch(self.mount.source) is not None and not self.mount.source.endswith(".json")
+
     def may_be_saved(self) -> bool:
         """Return whether a config file is of a kind that applications rewrite, and is not mounted read-only."""
         target = self.mount.target

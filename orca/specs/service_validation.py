@@ -13,6 +13,8 @@ from orca.model.ingress import why_not_public
 from orca.model.rollout_settings import DeployStrategy, UpdateOrder
 from orca.model.secrets import SECRET_NAME, referenced_secrets
 from orca.model.spec import (
+    FILES_LABEL,
+    FOUND_IN_PLACE,
     ContainerImage,
     ExecCheck,
     HttpCheck,
@@ -228,7 +230,8 @@ def _env_and_labels(spec: ServiceSpec) -> Iterator[Fault]:
         path = f"labels.{name}"
         if not name or len(name) > 512:
             yield Fault(path, f"invalid label {shown(name)}", "a name of 1 to 512 characters")
-        if name.startswith("orca."):
+        names_files = name.startswith(FILES_LABEL) and _DIGEST.fullmatch(value.removesuffix(FOUND_IN_PLACE))
+        if name.startswith("orca.") and not names_files:
             yield Fault(path, "labels that start with 'orca.' are reserved", "another name")
         yield from texts(path, (name, value))
 

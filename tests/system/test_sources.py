@@ -56,6 +56,7 @@ class Shop(BaseHTTPRequestHandler):
 HTTPServer(("", int(open("/etc/app/port").read())), Shop).serve_forever()
 """,
     "config/port": "80\n",
+    "config/title": "Shop\n",
     ".gitignore": ".env\ndata\n",
     ".dockerignore": ".env\ndata\n",
     ".env": "SECRET_KEY=made-up-key-123\nADMIN_PASSWORD=made-up-word-456\n",
@@ -159,9 +160,12 @@ def repository(cluster, shop):
 
 @pytest.mark.usefixtures("neighbour")
 def test_first_deploy_brings_its_directories_along(cluster, shop, repository):
-    said = shop.deploy("ann")
+    refused = shop.laptop.orca("deploy", "ann")
+    assert refused.code
+    assert "sends untracked files to the new ./data (1 file, 6 B): rows" in refused.err
+    said = shop.deploy("ann", "--yes")
     assert "./config is new" in said
-    assert "(1 file, 3" in said
+    assert "(2 files, 8" in said
     shop.check()
     assert cluster.orca("exec", WEB, "--", "ls", "-l", "/data/rows").out.startswith("-rw------- ")
     assert not any(host.path(shop.laptop.project).exists() for host in cluster.hosts)
@@ -172,24 +176,39 @@ def test_later_deploys_change_nothing(shop):
     shop.deploy_from_everywhere()
 
 
-def test_changed_and_large_directories_are_not_sent_unasked(cluster, shop):
-    shop.laptop.path("bob/config/port").write_text("81\n")
-    assert "./config: the files here have changed, but are not sent" in shop.deploy("bob")
-    shop.check()
-    shop.shell("git -C bob checkout -q config")
-    shop.deploy("bob")
+def test_tracked_file_is_updated_in_the_pool_and_in_a_preview(cluster, shop):
+    def title(service=WEB):
+        return cluster.orca("exec", service, "--", "cat", "/etc/app/title").out
 
+    shop.laptop.path("bob/config/title").write_text("Sale\n")
+    shop.deploy("bob", "-p", "pr", "--data-from", "shop", "--env-file", "ann/.env")
+    assert (title("pr/web"), title()) == ("Sale\n", "Shop\n")
+    cluster.orca("down", "pr", "--volumes", "--yes")
+
+    before = cluster.service(WEB)["revision"]
+    shop.deploy("bob")
+    assert title() == "Sale\n"
+    cluster.orca("switchover", "shop")
+    cluster.orca("rollback", WEB, "--to", str(before))
+    assert title() == "Shop\n"
+    shop.shell("git -C bob checkout -q config")
+    shop.check()
+
+
+def test_files_go_to_the_node_that_runs_the_service(cluster, shop):
     shop.shell("mkdir -p media/files; head -c 20000000 /dev/zero >media/files/film")
     service = {"image": WEB_IMAGE, "command": "sleep 999", "volumes": ["./files:/files"], "stop_grace_period": "0s"}
     shop.laptop.path("media/compose.yaml").write_text(json.dumps({"services": {"player": service}}))
-    refused = shop.laptop.orca("deploy", "media")
-    assert refused.code
-    assert "more than 16" in refused.err
-
-    # The files go to the node that runs the service, which is not the one that receives them.
     with cluster.placing_on(cluster.hosts[2]):
-        cluster.hosts[0].terminal.orca("deploy", "media", "--yes").good()
+        cluster.hosts[0].terminal.orca("deploy", "media").good()
     assert " 20000000 " in cluster.orca("exec", "media/player", "--", "ls", "-l", "/files/film").out
+
+    shop.shell("echo short >media/files/film")
+    cluster.hosts[0].terminal.orca("deploy", "media").good()
+    assert cluster.orca("exec", "media/player", "--", "cat", "/files/film").out == "short\n"
+    cluster.orca("exec", "media/player", "--", "sh", "-c", "echo recorded >/files/film")
+    shop.shell("echo long >media/files/film")
+    assert "changed both on the server" in cluster.hosts[0].terminal.orca("deploy", "media").err
     cluster.orca("down", "media", "--volumes", "--yes")
 
 

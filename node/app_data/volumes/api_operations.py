@@ -1,6 +1,7 @@
 """The storage steps of API requests: deploy, plan, start, and accepting empty volumes."""
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -8,6 +9,7 @@ from consensus.driver import ReplicaDriver
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import AcceptEmptyVolumes, ReserveVolumes
 from consensus.state.handlers.volumes import give_up_losses, reserve_volumes
+from consensus.state.schema_gates import SchemaGate
 from consensus.state.volume_groups import is_inside
 from consensus.state.volume_queries import describe_losses, losses_of
 from node.app_data.volumes.bind_path_inspection import Findings
@@ -16,17 +18,28 @@ from node.app_data.volumes.external_volume_planner import plan_links, survey_key
 from node.app_data.volumes.project_directories import DirectoryFinder
 from node.app_data.volumes.scaling_checks import review_scaling
 from node.app_data.volumes.seeding import SeedRequest
+from node.app_data.volumes.sent_files.deploy_review import AskNode, review_files
 from node.core.proposer import raise_if_rejected
 from orca.clock_rng_ids import Clock
 from orca.errors import ConflictError, InvalidRequestError
-from orca.model.ids import NodeId, ProjectName, RequestId, ServiceId, display_name
+from orca.model.ids import BlobDigest, NodeId, ProjectName, RequestId, ServiceId, display_name
 from orca.model.roles_and_ca_states import Author
-from orca.model.sources.directories import DirectoriesReply, DirectoriesRequest, Seed
+from orca.model.sources.directories import NO_FILES, DirectoriesReply, DirectoriesRequest, Seed, SentBlob
+from orca.model.sources.sent_files import files_labels
 from orca.model.spec import ServiceSpec
 from orca.model.storage import (
     local_volumes,
     pinned_volumes,
+    volumes_of,
 )
+
+
+class ProjectFiles(NamedTuple):
+    """The calls that concern the files in the directories of projects."""
+
+    seed: Callable[[NodeId, SeedRequest], Awaitable[bool]]
+    review: AskNode
+    sent_to: Callable[[ProjectName, str], Awaitable[dict[str, SentBlob]]]
 
 
 class StorageService:
@@ -38,21 +51,29 @@ class StorageService:
         clock: Clock,
         replica: ReplicaDriver,
         survey: Callable[[Sequence[str]], Awaitable[Findings]],
-        seed: Callable[[NodeId, SeedRequest], Awaitable[bool]],
+        files: ProjectFiles,
         root: str,
     ) -> None:
         self._node = node
         self._clock = clock
         self._replica = replica
         self._survey = survey
-        self._seed = seed
+        self._files = files
         self._root = root
 
     async def find_directories(self, project: ProjectName, request: DirectoriesRequest) -> DirectoriesReply:
         """Return where `project` has the directories that it mounts by relative paths. Raises OrcaError."""
         finder = DirectoryFinder(self._replica.state, project, self._root, request)
-        directories = finder.find(await self._survey(finder.paths_to_survey()))
-        return DirectoriesReply(directories=directories, is_preview=project in self._replica.state.project_copies)
+        found = finder.find(await self._survey(finder.paths_to_survey()))
+        directories = [
+            replace(directory, sent=await self._files.sent_to(project, directory.path)) for directory in found
+        ]
+        state = self._replica.state
+        return DirectoriesReply(
+            directories=tuple(directories),
+            is_preview=project in state.project_copies,
+            updates_files=state.schema >= SchemaGate.SENT_FILES,
+        )
 
     async def plan(
         self, specs: Sequence[ServiceSpec], seeds: Mapping[str, Seed] | None = None, *, is_confined: bool = False
@@ -63,20 +84,35 @@ class StorageService:
         """
         seeds = seeds or {}
         findings = await self._find(specs)
+        checkouts = {path: seed.checkout for path, seed in seeds.items() if seed.checkout is not None}
+        specs, file_warnings = await review_files(self._replica.state, specs, checkouts, findings, self._files.review)
+        seeds = {path: seed for path, seed in seeds.items() if self._is_still_new(path, seed, findings)}
+        filled = [*seeds, *_paths_with_files(specs)]
+
         state, fleet = self._replica.state, self._replica.fleet()
         links = plan_links(state, fleet, specs, findings, self._node, is_confined=is_confined)
         linked = tuple(links.reservations.values())
         if linked:
             state = self.preview(StoragePlan(specs=(), reservations=linked))
-        plan = plan_storage(state, fleet, [without_exact_names(one) for one in specs], findings, self._node, seeds)
+        plan = plan_storage(state, fleet, [without_exact_names(one) for one in specs], findings, self._node, filled)
         return replace(
             plan,
             reservations=(*linked, *plan.reservations),
-            warnings=(*dict.fromkeys(links.warnings), *plan.warnings),
+            warnings=(*dict.fromkeys(links.warnings), *plan.warnings, *dict.fromkeys(file_warnings)),
             missing=tuple(dict.fromkeys(links.missing)),
             findings=findings,
             seeds=seeds,
         )
+
+    def _is_still_new(self, path: str, seed: Seed, findings: Findings) -> bool:
+        """Return whether `seed` is to create `path`. Raises ConflictError if another deploy has, with other files."""
+        exists = any(paths[path].exists for paths in findings.values() if path in paths)
+        if not seed.digest or not exists:
+            return bool(seed.digest)
+        recorded = {record.seed for record in self._replica.state.volumes.values() if is_inside(record.path, path)}
+        if seed.digest not in {NO_FILES, *recorded}:
+            raise _overtaken_error(path)
+        return False  # its tracked files are updated like those of any other directory
 
     async def missing_paths(self, paths: Sequence[str]) -> list[str]:
         """Return those of the host `paths` that no live node has."""
@@ -108,10 +144,11 @@ class StorageService:
             command = ReserveVolumes(at_ms=self._clock.wall(), reservations=plan.reservations, seeds=digests)
             raise_if_rejected(await self._replica.propose(command))
         for path in dict.fromkeys(seeded.values()):
-            await self._fill(path, plan.seeds[path], [volume for volume in seeded if seeded[volume] == path])
+            await self._fill(path, plan, [volume for volume in seeded if seeded[volume] == path])
 
-    async def _fill(self, path: str, seed: Seed, volumes: Sequence[str]) -> None:
-        """Create `path` from `seed` on the nodes that are reserved for the `volumes` in it."""
+    async def _fill(self, path: str, plan: StoragePlan, volumes: Sequence[str]) -> None:
+        """Create `path` from its seed on the nodes that are reserved for the `volumes` in it."""
+        seed = plan.seeds[path]
         if seed.archive is None:
             raise InvalidRequestError(f"the seed of {path} has no archive")
         records = [self._replica.state.volumes[volume] for volume in volumes if volume in self._replica.state.volumes]
@@ -122,8 +159,11 @@ class StorageService:
                 f"no node can run the services that mount {path}, so its files have nowhere to go; nothing was changed",
                 hint="see why with `orca plan`",
             )
+        files = _paths_with_files(plan.specs).get(path)
+        request = SeedRequest(root=self._root, path=path, archive=seed.archive, files=files)
         for node in sorted(nodes):
-            await self._seed(node, SeedRequest(root=self._root, path=path, archive=seed.archive))
+            if not await self._files.seed(node, request):
+                raise _overtaken_error(path)
 
     def preview(self, plan: StoragePlan) -> ClusterState:
         """Return a scratch state in which `plan` is reserved, with the fingerprints that its paths have now."""
@@ -190,3 +230,21 @@ class StorageService:
         """Return the state with a private copy of the volume table."""
         state = self._replica.state
         return replace(state, volumes=dict(state.volumes))
+
+
+def _paths_with_files(specs: Sequence[ServiceSpec]) -> dict[str, BlobDigest]:
+    """Return the blob of each host path that gets tracked files."""
+    found = {}
+    for spec in specs:
+        labels = files_labels(spec)
+        for volume in volumes_of(spec):
+            if volume.path and volume.mount.target in labels:
+                found[volume.path] = labels[volume.mount.target].blob
+    return found
+
+
+def _overtaken_error(path: str) -> ConflictError:
+    return ConflictError(
+        f"another deploy has created {path} meanwhile, so the files of this one were not used; nothing was changed",
+        hint="deploy again to keep that directory and update its tracked files",
+    )

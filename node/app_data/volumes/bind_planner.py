@@ -45,7 +45,7 @@ class StoragePlan(msgspec.Struct, frozen=True, kw_only=True):
     """The specs to store, the reservations to commit first, and warnings for the user.
 
     `missing` describes external volumes that do not exist, which fails a deploy but not a plan. `seeds` are those of
-    the deploy.
+    the directories that the deploy creates.
     """
 
     specs: tuple[ServiceSpec, ...]

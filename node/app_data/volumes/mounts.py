@@ -1,6 +1,6 @@
 """Check and prepare the mounts of a replica before each start."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Final, Protocol
@@ -19,6 +19,7 @@ from orca.clock_rng_ids import Clock
 from orca.errors import ConflictError, NotAvailableError, OrcaError
 from orca.model.allocation import Allocation
 from orca.model.ids import AllocationId, BlobDigest, NodeId, ProjectName, dns_label
+from orca.model.sources.sent_files import files_labels
 from orca.model.spec import MountKind, MountSpec, RuntimeKind, ServiceSpec
 from orca.model.storage import (
     Volume,
@@ -61,7 +62,8 @@ class EngineVolumes(Protocol):
 class Mounts:
     """Turns the mounts of a spec into plain volumes and host paths that a runtime can mount.
 
-    Bundles are unpacked below `files_dir/<allocation>`, which is deleted with the replica.
+    Bundles are unpacked below `files_dir/<allocation>`, which is deleted with the replica. `update_files` brings the
+    tracked files in a replica's directories up to date.
     """
 
     def __init__(
@@ -72,7 +74,9 @@ class Mounts:
         engine: EngineVolumes | None,
         files_dir: Path,
         blob_path: Callable[[BlobDigest], Path],
+        update_files: Callable[[ServiceSpec], Awaitable[None]],
     ) -> None:
+        self._update_files = update_files
         self._clock = clock
         self._replica = replica
         self._volumes = volumes
@@ -81,10 +85,13 @@ class Mounts:
         self._binds = BindSources(files_dir.parent)
         self._blob_path = blob_path
 
-    async def prepare(self, allocation: Allocation, spec: ServiceSpec, *, must_wait: bool = False) -> ServiceSpec:
+    async def prepare(
+        self, allocation: Allocation, spec: ServiceSpec, *, must_wait: bool = False, is_starting: bool = False
+    ) -> ServiceSpec:
         """Return `spec` with resolved mounts. Raises NotAvailableError rather than start without known data.
 
         A replica that `must_wait` is only being prepared, so its volumes may have yet to come from the failover pool.
+        Unless it `is_starting`, its predecessor may still run, and so tracked files stay as they are.
         """
         real = await self._resolve_binds(spec)
         if needs_exclusive_data(spec):
@@ -95,8 +102,13 @@ class Mounts:
         for volume in local_volumes(spec, allocation.slot):
             if volume.id not in later:
                 await self._check(allocation, spec.runtime, volume)
+        if is_starting and not must_wait:
+            await self._update_files(spec)
+        # The update creates these paths, and some of them are files.
+        awaited = () if is_starting else files_labels(spec)
         for volume in volumes_of(spec, allocation.slot):
-            if volume.path and volume.id not in later and not (await inspect_path(volume.path)).exists:
+            is_due = volume.id not in later and volume.mount.target not in awaited
+            if volume.path and is_due and not (await inspect_path(volume.path)).exists:
                 await self._create_directory(allocation, volume, real[volume.path])
         for mount in filter(is_socket_directory, spec.mounts):
             if mount.source in real and not mount.must_exist and not (await inspect_path(mount.source)).exists:

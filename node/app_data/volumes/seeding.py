@@ -11,6 +11,7 @@ from typing import Final
 import msgspec
 import trio
 
+from node.app_data.volumes.sent_files.updater import FileUpdater
 from node.cluster.replication.blob_sharing import BlobSharing
 from node.mesh.driver import Mesh
 from node.mesh.message_decoder import reader
@@ -30,11 +31,12 @@ TIMEOUT_S: Final = 240.0
 
 
 class SeedRequest(msgspec.Struct, frozen=True, kw_only=True):
-    """Asks a node to unpack the blob `archive` as `path`, which is below `root`."""
+    """Asks a node to unpack the blob `archive` as `path`, which is below `root`. `files` names its tracked files."""
 
     root: str
     path: str
     archive: BlobDigest
+    files: BlobDigest | None = None
 
 
 _read_request: Final = reader(msgspec.msgpack.Decoder(SeedRequest), "seed request")
@@ -44,7 +46,8 @@ _read_response: Final = reader(msgspec.msgpack.Decoder(bool), "seed response")
 class Seeder:
     """Client and server. The response says whether the directory was created."""
 
-    def __init__(self, mesh: Mesh, blobs: BlobStore, sharing: BlobSharing) -> None:
+    def __init__(self, mesh: Mesh, blobs: BlobStore, sharing: BlobSharing, updater: FileUpdater) -> None:
+        self._updater = updater
         self._blobs = blobs
         self._sharing = sharing
         self.rpc = Rpc(mesh, Purpose.SEED, self._handle, _read_request, _read_response, timeout_s=TIMEOUT_S)
@@ -55,9 +58,13 @@ class Seeder:
             raise InvalidRequestError(f"cannot fill {request.path[:200]!r}: it is not a directory of a project")
         await self._sharing.ensure((request.archive,))
         try:
-            return await trio.to_thread.run_sync(unpack, self._blobs.path(request.archive), root, path)
+            is_created = await trio.to_thread.run_sync(unpack, self._blobs.path(request.archive), root, path)
         except OSError as error:
             raise NotAvailableError(f"cannot create {path}: {error.strerror or error}") from error
+        # The deploy may yet fail, and then no revision tells the next one where these files came from.
+        if is_created and request.files is not None:
+            await self._updater.note_seeded(request.path, request.files)
+        return is_created
 
 
 def unpack(archive: Path, root: Path, path: Path) -> bool:

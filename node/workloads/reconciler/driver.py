@@ -69,8 +69,8 @@ class ReconcilerHost(Protocol):
         """Handle an effect that the driver does not execute itself."""
         ...
 
-    async def workload(self, assignment: Assignment) -> Workload:
-        """Build the runtime's workload and write the spec's files."""
+    async def workload(self, assignment: Assignment, *, is_starting: bool = False) -> Workload:
+        """Build the runtime's workload and write the spec's files. Only one that `is_starting` changes shared ones."""
         ...
 
     async def drain(self, assignment: Assignment, timeout_s: float) -> None:
@@ -228,7 +228,7 @@ class ReconcilerDriver:
 
     async def _launch(self, order: RunAction) -> ActionResult:
         runtime = self._runtimes[order.kind]
-        workload = await self._host.workload(_assignment(order))
+        workload = await self._host.workload(_assignment(order), is_starting=True)
         if workload.fence is not None:
             await self._remove_if_stale_fence(runtime, workload)
         if self._launch_attached is None or not is_attached(workload.spec):

@@ -10,7 +10,6 @@ from orca.cli.parser_and_dispatch import Session, argument, option, subcommand
 from orca.cli.services.lifecycle import run_change, wait_options
 
 if TYPE_CHECKING:
-    from orca.cli.output.console import Console
     from orca.cli.services.service_files import LoadedInput
     from orca.client import NodeClient
     from orca.commands.change_outcome import ChangeOutcome
@@ -145,15 +144,6 @@ def _rehearsal_request(values: dict[str, Any]) -> "RehearsalRequest | None":
     return request
 
 
-async def _confirm_upload(console: "Console", question: str) -> None:
-    from orca.cli.confirmation import can_ask, confirm_in_thread
-    from orca.errors import InvalidRequestError
-
-    if not can_ask(console):
-        raise InvalidRequestError(question, hint="nothing was changed; add --yes to send them")
-    await confirm_in_thread(console, question)
-
-
 async def _load(
     client: "NodeClient", session: Session, values: dict[str, Any], *, prune: bool, is_plan: bool = False
 ) -> "LoadedInput":
@@ -184,8 +174,7 @@ async def _load(
         forget=tuple(values["forget"]),
         compose=ComposeOptions(name=values["project_name"], has_env_files=bool(env_files), env_files=env_files),
     )
-    confirm = None if values.get("is_sure") else partial(_confirm_upload, session.console)
-    upload = Upload(is_plan=is_plan, is_preview=values["data_from"] is not None, confirm=confirm)
+    upload = Upload(is_plan=is_plan, data_from=values["data_from"])
     paths = values["paths"] or (() if options.compose_files else (".",))
     # An adoption takes over the very directories that Compose has.
     loaded = await load_for_cluster(client, paths, options, None if values.get("adopt") else upload)

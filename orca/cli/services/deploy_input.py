@@ -1,5 +1,6 @@
 """Load service files in the context of what the cluster already runs."""
 
+import posixpath
 from collections.abc import Mapping, Sequence
 from functools import cache, partial
 from pathlib import Path
@@ -12,7 +13,7 @@ from orca.cli.services.deploy_variables import StoredVariables
 from orca.cli.services.service_files import FileOptions, LoadedInput, fence_of, load_input
 from orca.cli.services.unstored_variables import check_nothing_is_reset
 from orca.client import NodeClient
-from orca.commands.project_directories import Upload, with_project_directories
+from orca.commands.project_directories import LocalSources, Upload, with_project_directories
 from orca.errors import ConflictError, InvalidSpecError, OrcaError
 from orca.model.ids import ProjectName, ServiceId, display_name, split_service_id
 from orca.model.ingress import IngressSpec
@@ -35,14 +36,20 @@ async def load_for_cluster(
     Without `upload`, relative binds keep their local paths.
     """
     stored = StoredVariables(client, options.forget)
-    checkouts = cache(partial(checkout_at, tracked=TrackedFiles()))
+    in_checkout = TrackedFiles()
+    checkouts = cache(partial(checkout_at, tracked=in_checkout))
     compose = replace(options.compose, stored_of=stored.of, checkout_at=checkouts)
     options = replace(options, compose=compose)
     loaded = await _load_as_deployed(client, paths, options)
     given = stored.complete(loaded)
     if upload is not None:
         service_files = () if options.is_foreign else loaded.service_files
-        given = await with_project_directories(client, given, loaded.binds, service_files, upload)
+        env_files = {
+            Path(posixpath.normpath(f"{own.base}/{key}")) for _, own in loaded.variables for key in own.defined
+        }
+        tracked = TrackedFiles(fence_of(paths, options)) if options.is_foreign else in_checkout
+        sources = LocalSources(service_files, tracked, env_files)
+        given = await with_project_directories(client, given, loaded.binds, sources, upload)
 
     async def load_with(variables: Mapping[str, str]) -> LoadedInput:
         return await _load(client, paths, replace(options, environment={**options.environment, **variables}))

@@ -10,6 +10,8 @@ ROOT_SUFFIX: Final = "-projects"
 """New directories are beside the node's data directory, under its name with this suffix, so they outlast the node."""
 GIT_PLACEHOLDERS: Final = frozenset({".gitkeep", ".keep", ".gitignore"})
 """Files that are there only so that git keeps their directory."""
+NO_FILES: Final = "none"
+"""The digest of a seed that has no files to lose."""
 
 
 class DirectoryMount(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -35,10 +37,18 @@ class DirectoriesRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unkno
     service_files: Annotated[tuple[str, ...], msgspec.Meta(max_length=1_000)] = ()
 
 
+class SentBlob(msgspec.Struct, frozen=True, kw_only=True):
+    """The `blob` with the tracked files of a mount, and its encoded `manifest`."""
+
+    blob: BlobDigest
+    manifest: bytes
+
+
 class ProjectDirectory(msgspec.Struct, frozen=True, kw_only=True):
     """The host `path` of a directory. One that `is_new` is yet to be created, and `is_mounted` means that it is in use.
 
     `is_local` means that it is the client's own. `seed` is the digest of the files that it started with, if known.
+    `sent` has the tracked files that it got last, for each path in it that is mounted.
     """
 
     path: str
@@ -46,20 +56,49 @@ class ProjectDirectory(msgspec.Struct, frozen=True, kw_only=True):
     is_mounted: bool = False
     is_local: bool = False
     seed: str = ""
+    sent: dict[str, SentBlob] = {}
 
 
 class DirectoriesReply(msgspec.Struct, frozen=True, kw_only=True):
-    """The directories in the order of the request. A preview has volumes in their place."""
+    """The directories in the order of the request. A preview has volumes in their place.
+
+    A cluster `updates_files` once all of its nodes can keep tracked files up to date.
+    """
 
     directories: tuple[ProjectDirectory, ...]
     is_preview: bool = False
+    updates_files: bool = False
 
 
-class Seed(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """The files with which a new directory starts. `archive` is a tar file with one top-level entry; a plan has none.
+class Permissions(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """The owner and mode of a directory. On the client, they are deliberate unless a plain `mkdir` gives them."""
 
-    `digest` is the same for equal files, whoever has checked them out.
+    uid: int
+    gid: int
+    mode: int
+    is_deliberate: bool = False
+
+
+class Checkout(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """What the node compares with a directory before a deploy. `name` is its relative path, for messages.
+
+    `manifests` are those of the blobs that the specs name for it, because a plan has no blobs. If it `equals_seed`,
+    the tracked files are those that the directory started with. `permissions` are by the path in the directory.
     """
 
-    digest: Annotated[str, msgspec.Meta(max_length=100)]
+    name: Annotated[str, msgspec.Meta(max_length=4096)]
+    manifests: dict[BlobDigest, bytes] = {}
+    equals_seed: bool = False
+    permissions: Annotated[dict[str, Permissions], msgspec.Meta(max_length=100)] = {}
+
+
+class Seed(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
+    """What the client has for a directory. Only a new one gets a `digest`, and starts with the files of `archive`.
+
+    That is a tar file with one top-level entry; a plan has none. `digest` covers the files that later deploys do not
+    update, and is the same for equal files, whoever has checked them out.
+    """
+
+    digest: Annotated[str, msgspec.Meta(max_length=100)] = ""
     archive: BlobDigest | None = None
+    checkout: Checkout | None = None

@@ -13,7 +13,13 @@ from msgspec.structs import replace
 from orca.specs.budget import FILE_STEPS
 from orca.specs.compose.environment import read_env_file
 from orca.specs.compose.merge import SERVICE, merge, without_tags
-from orca.specs.compose.relative_paths import join_path, rebase, with_build_contexts
+from orca.specs.compose.relative_paths import (
+    join_path,
+    mark_working_directory,
+    rebase,
+    with_build_contexts,
+    with_working_directory,
+)
 from orca.specs.compose.top_level_block import check_included_settings, top_level_items, without_foreign_block
 from orca.specs.compose.x_orca import check_top_level
 from orca.specs.error_collector import shown
@@ -42,9 +48,10 @@ def assemble(documents: Sequence[Node], context: Context) -> Node | None:
     """Merge parsed `documents` in order. Problems are recorded in `context.findings`."""
     assembler = _Assembler(context)
     document = assembler.merged(documents, _Scope(".", context.environment))
-    if document is not None:
-        check_included_settings(assembler.included_settings, document, context.findings)
-    return document
+    if document is None:
+        return None
+    check_included_settings(assembler.included_settings, document, context.findings)
+    return with_working_directory(document, context.working_directory)
 
 
 class _Assembler:
@@ -75,7 +82,7 @@ class _Assembler:
     def _interpolated(self, document: Node, scope: _Scope) -> Node:
         findings = self._context.findings
         self._item(document, "").spend(steps=size_of(document)[0] // 2)
-        return interpolate(document, findings, Interpolator(scope.environment, findings.budget))
+        return interpolate(mark_working_directory(document), findings, Interpolator(scope.environment, findings.budget))
 
     def _parse(self, item: Item, path: str) -> list[Node] | None:
         """Parse the file that `item` refers to."""

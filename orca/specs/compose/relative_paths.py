@@ -1,8 +1,12 @@
-"""Rewrite the relative paths of an included or extended file, so that they start at the project directory."""
+"""Rewrite the relative paths of an included or extended file, so that they start at the project directory.
+
+A path that begins with `${PWD}` is relative too. Otherwise it would name the checkout, which a node does not have.
+"""
 
 import posixpath
 import re
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Final
 
 from msgspec.structs import replace
@@ -10,6 +14,9 @@ from msgspec.structs import replace
 from orca.specs.parse_tree import Node, as_table, text_at
 
 _NOT_RELATIVE: Final = re.compile(r"[/~]|git@|service:|[a-z][a-z0-9+.-]*://")
+_PWD: Final = re.compile(r"\$(PWD|\{PWD(:?[-?][^${}]*)?\})(?=[/:]|$)")
+_MARK: Final = "/<working directory>"
+"""Stands for the working directory until the files are merged. It is absolute, so that no step rebases it."""
 _NO_FILE: Final = re.compile(r"\$\{secrets\.|^(?i:false|no?|off)$")
 
 
@@ -29,20 +36,57 @@ def rebase(document: Node, directory: str) -> Node:
     def path(node: Node) -> Node:
         return replace(node, value=join_path(directory, node.value)) if isinstance(node.value, str) else node
 
-    def volume(node: Node) -> Node:
-        if isinstance(node.value, str) and node.value.startswith("."):
-            source, mark, rest = node.value.partition(":")
-            return replace(node, value=f"{join_path(directory, source)}{mark}{rest}")
-        return _at(node, ["source"], path) if text_at(node, "type") == "bind" else node
-
-    def context(node: Node) -> Node:
-        if not isinstance(node.value, tuple):
-            return _at(node, ["*"], path)
-        pairs = ((one, *str(one.value).partition("=")) for one in node.value)
-        return replace(node, value={name: path(replace(one, value=text)) for one, name, _, text in pairs})
-
     def device(node: Node) -> Node:
         return _at(node, ["device"], path) if "bind" in text_at(node, "o").split(",") else node
+
+    def short_volume(text: str) -> str:
+        source, mark, rest = text.partition(":")
+        return f"{join_path(directory, source)}{mark}{rest}" if text.startswith(".") else text
+
+    document = _at(document, ["volumes", "*", "driver_opts"], device)
+    return _with_paths(document, partial(join_path, directory), short_volume)
+
+
+def mark_working_directory(document: Node) -> Node:
+    """Put a mark in the place of `${PWD}` where a path begins with it. Call it before the interpolation."""
+
+    def marked(text: str) -> str:
+        found = _PWD.match(text)
+        return text if found is None else _MARK + text[found.end() :]
+
+    return _with_paths(document, marked, marked)
+
+
+def with_working_directory(document: Node, directory: str) -> Node:
+    """Replace the marks with the relative path `directory`."""
+
+    def relative(text: str) -> str:
+        return join_path(directory, f".{text.removeprefix(_MARK)}") if text.startswith(_MARK) else text
+
+    def short_volume(text: str) -> str:
+        source, mark, rest = text.partition(":")
+        return f"{relative(source)}{mark}{rest}"
+
+    return _with_paths(document, relative, short_volume)
+
+
+def _with_paths(document: Node, change_path: Callable[[str], str], change_volume: Callable[[str], str]) -> Node:
+    """Change each path to a file of the project, and each volume in the short syntax."""
+
+    def path(node: Node) -> Node:
+        return replace(node, value=change_path(node.value)) if isinstance(node.value, str) else node
+
+    def volume(node: Node) -> Node:
+        if isinstance(node.value, str):
+            return replace(node, value=change_volume(node.value))
+        return _at(node, ["source"], path) if text_at(node, "type") == "bind" else node
+
+    def named_context(node: Node) -> Node:
+        name, mark, text = str(node.value).partition("=")
+        return replace(node, value=f"{name}={change_path(text)}") if mark else node
+
+    def context(node: Node) -> Node:
+        return _at(node, ["*"], named_context if isinstance(node.value, tuple) else path)
 
     def secret_or_path(node: Node) -> Node:
         return node if isinstance(node.value, str) and _NO_FILE.search(node.value) else path(node)
@@ -50,7 +94,6 @@ def rebase(document: Node, directory: str) -> Node:
     changes: dict[str, Callable[[Node], Node]] = {
         "services.*.volumes.*": volume,
         "services.*.build.additional_contexts": context,
-        "volumes.*.driver_opts": device,
         **dict.fromkeys(("services.*.build", "services.*.build.context", "configs.*.file", "secrets.*.file"), path),
         **dict.fromkeys(("services.*.env_file", "services.*.env_file.*", "services.*.env_file.*.path"), path),
         **dict.fromkeys(("services.*.label_file", "services.*.label_file.*"), path),

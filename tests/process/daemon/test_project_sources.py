@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from orca.model.spec import FOUND_IN_PLACE
 from tests.process.daemon.repository import Repository
 from tests.support.daemon import Node
 from tests.support.http_client import fetch
@@ -263,10 +264,11 @@ def test_push_starts_a_directory_with_its_files_and_never_overwrites_them(projec
     (paths["/config"] / "app.conf").write_text("saved by the app")
     assert ":ro" not in project.push().good() + project.deploy()
     project.repository.commit({"config/app.conf": "port 2"})
-    assert "./config: the files here have changed, but are not sent" in project.push().good()
+    assert "changed both on the server and in this deploy: ./config/app.conf" in project.push().rejected()
     assert (paths["/config"] / "app.conf").read_text() == "saved by the app"
     assert project.revision == 1
 
+    project.repository.commit({"config/app.conf": "port 1"})
     project.orca("down", project.name, "--yes").good()
     assert f"./config is {paths['/config']}, which exists already" in project.push().good()
     assert (paths["/config"] / "app.conf").read_text() == "saved by the app"
@@ -279,6 +281,9 @@ def test_checkout_on_the_server_keeps_its_directory_and_its_saved_settings(proje
     checkout = project.repository.path
     assert project.paths == {"/data": checkout / "data", "/app/settings.json": checkout / "settings.json"}
 
+    # The first deploy from elsewhere records which files the directory has, and replaces no replica for that.
     project.push().good()
+    assert all(value.endswith(FOUND_IN_PLACE) for value in project.spec["labels"].values())
     project.deploy(cwd=project.clone())
-    assert project.revision == 1
+    project.deploy()
+    assert project.revision == 2

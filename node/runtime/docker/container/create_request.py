@@ -34,6 +34,7 @@ from node.runtime.interface import Workload
 from orca.errors import InvalidRequestError
 from orca.model.connectivity import SERVICE_PREFIX, definition_of, network_of
 from orca.model.ids import ClusterId, NodeId
+from orca.model.sources.sent_files import with_files_labels
 from orca.model.spec import ContainerImage, ServiceSpec
 
 _TAGGED: Final = re.compile(r":[^/]+$")
@@ -134,7 +135,7 @@ def create_body(
 
 
 def _labels(workload: Workload, networks: tuple[str, ...]) -> dict[str, str]:
-    spec = workload.spec
+    spec = with_files_labels(workload.spec, {})
     require_user_labels(spec.labels)
     definitions = [definition_of(spec, network) for network in docker_networks(spec).values()]
     return {

@@ -28,7 +28,7 @@ from node.app_data.endpoints.compose_projects import ComposeProjectEndpoints
 from node.app_data.endpoints.switchover import SwitchoverEndpoints
 from node.app_data.endpoints.volume_backups import VolumeEndpoints
 from node.app_data.endpoints.volumes import VolumeAdminEndpoints
-from node.app_data.volumes.api_operations import StorageService
+from node.app_data.volumes.api_operations import ProjectFiles, StorageService
 from node.app_data.volumes.compose_adoption import ComposeAdoption
 from node.cluster.endpoints.api_tokens_and_audit import ApiTokenEndpoints
 from node.cluster.endpoints.join_tokens_and_ca import TrustEndpoints
@@ -107,7 +107,11 @@ def no_directories(fake):
     async def survey(_paths):
         return {}
 
-    return StorageService("n-1", None, fake.admitted, survey, None, "/orca-projects")
+    async def sent_to(_project, _directory):
+        return {}
+
+    files = ProjectFiles(seed=None, review=None, sent_to=sent_to)
+    return StorageService("n-1", None, fake.admitted, survey, files, "/orca-projects")
 
 
 def service_endpoints(fake, registries, firing):

@@ -37,7 +37,7 @@ class Database:
         cluster.apply(ReserveVolumes(at_ms=cluster.at_ms, reservations=(wanted,)))
         found = (await inspect_path(str(self.directory))).fingerprint
         cluster.apply(ConfirmVolume(at_ms=cluster.at_ms, volume=volume.id, node=node, fingerprint=found))
-        self.mounts = Mounts(cluster, cluster, {RuntimeKind.DOCKER: WasmVolumeData(root)}, None, root, None)
+        self.mounts = Mounts(cluster, cluster, {RuntimeKind.DOCKER: WasmVolumeData(root)}, None, root, None, None)
         return self
 
     async def start(self, **options):

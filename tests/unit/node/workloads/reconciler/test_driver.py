@@ -75,7 +75,7 @@ class Node:
             case _:
                 pass
 
-    async def workload(self, assignment: Assignment) -> Workload:
+    async def workload(self, assignment: Assignment, *, is_starting: bool = False) -> Workload:
         await trio.lowlevel.checkpoint()
         allocation = assignment.allocation
         return Workload(
