@@ -137,7 +137,8 @@ class VariableSources:
                 self.borrowed[key] = None
             return self.stored.contents.get(key)
         if not self.is_tracked(key):
-            self.untracked_files[key] = replace(local, is_ignored=self.checkout.is_ignored(key))
+            was_ignored = key in self.stored.contents and self.stored.contents[key].is_ignored
+            self.untracked_files[key] = replace(local, is_ignored=was_ignored or self.checkout.is_ignored(key))
         elif key in self.stored.contents:
             self.tracked_files[key] = local.content
         return local
@@ -176,7 +177,8 @@ class VariableSources:
             self._keep_as_by_hand(key, committed)
         else:
             self.untracked_lines[key] = tuple(map(_definition, lines))
-            self.untracked_files[key] = RememberedFile(content=text.encode())  # a later commit may mount it
+            known = self.stored.contents.get(key, RememberedFile(content=b""))
+            self.untracked_files[key] = replace(known, content=text.encode())  # a later commit may mount it
         self.defined[key] = templates_of(map(_definition, lines))
         return _overridden(lines, self.by_hand(key))
 

@@ -8,7 +8,7 @@ from typing import Final
 
 import msgspec
 
-from orca.cli.services.mounted_files import remember_shipped_files, remembered_bundles
+from orca.cli.services.mounted_files import remembered_bundles, with_remembered_files
 from orca.commands.config_bundles import check_sources, ship_config
 from orca.commands.deploy import DeployInput, join_inputs
 from orca.errors import InvalidRequestError, InvalidSpecError, Problem
@@ -135,9 +135,8 @@ def _combine(loaded: Mapping[tuple[str, ...], LoadedFile], *, checkout: Path | N
     binds = [bind for one in loaded.values() for bind in one.relative_binds]
     check_sources(given.specs, [path for one in loaded.values() for path in one.sources])
     given = ship_config(given, binds, checkout=checkout, remembered=remembered_bundles(loaded.values(), checkout))
-    remember_shipped_files(loaded.values(), given, checkout)
     return LoadedInput(
-        given=given,
+        given=with_remembered_files(loaded.values(), given, checkout),
         projects=tuple(dict.fromkeys(one.names for one in loaded.values() if one.names is not None)),
         unread=tuple(dict.fromkeys(file for found in unread.values() for file in found)),
         disabled=frozenset(service for one in loaded.values() for service in one.disabled),

@@ -317,6 +317,21 @@ def test_untracked_files_that_the_services_need_are_remembered(cluster, mine):
     assert cluster.push(mine) == ["replaces the secret db with the db.local from git"]
 
 
+def test_ignored_files_of_a_mounted_directory_are_remembered_unless_they_are_many(cluster, mine):
+    mine.commit({"compose.yaml": SHOP + '    volumes: ["./config:/config:ro"]', "config/m.conf": "1", "config/z": ""})
+    mine.write({"config/a.local": "made-up", "config/m/key.local": "made-up"})
+    cluster.deploy(mine)
+    first = cluster.given
+    assert not cluster.push(mine)
+    assert (cluster.given.specs, cluster.given.blobs) == (first.specs, first.blobs)
+    assert cluster.deploy(clone(mine, {"config/a.local": "change-me"}))
+
+    mine.write({f"config/built/{number}.local": "" for number in range(100)})
+    cluster.deploy(mine)
+    assert "more untracked files than a project remembers" in cluster.said
+    assert len(cluster.stored.contents) == 2
+
+
 def test_file_that_is_deployed_before_its_first_commit_follows_git(cluster, mine):
     mine.commit({"compose.yaml": SHOP + '    volumes: ["./app.conf:/etc/app.conf:ro"]'})
     mine.write({"app.conf": "port 1"})
