@@ -7,6 +7,7 @@ import os
 import secrets
 import shutil
 import stat
+import subprocess
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -185,6 +186,19 @@ def test_directory_of_an_earlier_release_is_adopted_only_if_its_files_are_equal(
     assert site.read("web", "/tmp/page") == "two"
     site.orca("rollback", f"{site.name}/web").good()
     assert site.read("web", "/tmp/page") == "one"
+
+
+def test_manuals_command_gets_an_outdated_directory_of_an_earlier_release_going(site):
+    shutil.copytree(site.repository.path, site.server, ignore=shutil.ignore_patterns(".git"))
+    site.node.cli("deploy", "-p", site.name, "-", stdin=SITE.replace(".:/app", f"{site.server}:/app").encode()).good()
+    site.repository.commit({"page": "two", "lib/new": "x"})
+    assert "no record" in site.push().rejected()
+
+    pack = ["sh", "-c", "git ls-files -z | tar --null -T - -c"]
+    files = subprocess.run(pack, cwd=site.repository.path, capture_output=True, check=True).stdout
+    site.node.cli("cp", "-", f"{site.name}/web:/app", stdin=files).good()
+    site.push().good()
+    assert site.read("web", "/tmp/page") == "two"
 
 
 def test_directory_without_its_marker_or_its_services_is_still_updated(site):

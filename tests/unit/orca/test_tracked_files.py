@@ -51,6 +51,17 @@ def test_outside_a_repository_only_env_files_are_untracked_and_in_a_commit_none_
     assert not commit.is_tracked(tmp_path / "missing")
 
 
+def test_checkout_and_commit_agree_on_which_missing_files_are_ignored(tmp_path: Path) -> None:
+    shop = repository(tmp_path / "shop", "app.py")
+    commit = tmp_path / "tree"
+    commit.mkdir()
+    for top, tracked in ((shop, TrackedFiles()), (commit, TrackedFiles(commit))):
+        (top / ".gitignore").write_text("uploads/\n*.db\n!kept.db\n")
+        paths = [top / name for name in ("uploads/a.jpg", ":odd.db", "kept.db", "gone.py")]
+        assert tracked.ignored(top, paths) == paths[:2]
+        assert tracked.ignored(top, paths[2:]) == []
+
+
 def test_a_git_that_refuses_or_is_missing_is_an_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     shop = repository(tmp_path / "shop", "app.py")
     (shop / ".git/index").write_text("damaged")

@@ -20,7 +20,7 @@ from orca.model.ids import NodeId, ServiceId, display_name
 from orca.model.sources.directories import Checkout, Permissions
 from orca.model.sources.sent_files import FilesLabel, files_labels, with_files_labels
 from orca.model.spec import ServiceSpec
-from orca.model.storage import Volume
+from orca.model.storage import Volume, volumes_of
 
 AskNode = Callable[[NodeId, ReviewRequest], Awaitable[ReviewResponse]]
 
@@ -80,12 +80,21 @@ async def review_files(
             warnings += _file_warnings(directory, response)
             warnings += _permission_warnings(state, directory, response, _name_of(state, node))
 
-        mounts = {(spec.id, volume.mount.target) for spec, volume in directory.mounts}
-        reviewed |= mounts
-        changes = sum(response.updated.count + response.deleted.count for response in responses)
-        if responses and len(responses) == len(holders) and not changes:
-            in_place |= mounts
+        for spec, volume in directory.mounts:
+            reviewed.add((spec.id, volume.mount.target))
+            if len(responses) == len(holders) and _has_started_with_files(state, spec.id, responses):
+                in_place.add((spec.id, volume.mount.target))
     return [_with_final_labels(state, spec, reviewed, in_place) for spec in specs], warnings
+
+
+def _has_started_with_files(state: ClusterState, service: ServiceId, responses: Sequence[ReviewResponse]) -> bool:
+    """Return whether the deploy's files were there before the replicas. A user may have copied them there since."""
+    record = state.services.get(service)
+    changes = sum(response.updated.count + response.deleted.count for response in responses)
+    if record is None or not responses or changes:
+        return False
+    since_ms = min(revision.at_ms for revision in record.revisions if revision.template == record.current.template)
+    return all(response.changed_at_ms <= since_ms for response in responses)
 
 
 def _directories(
@@ -147,7 +156,8 @@ def _with_final_labels(
     given = files_labels(spec)
 
     labels: dict[str, FilesLabel] = {}
-    for target, volume in places_of(state, spec).items():
+    for volume in volumes_of(spec):  # not `places_of`, because the state does not yet have a new preview
+        target = volume.mount.target
         is_same_place = target in deployed and place_of(deployed[target]) == place_of(volume)
         label = given.get(target)
         earlier = deployed_labels.get(target) if is_same_place else None

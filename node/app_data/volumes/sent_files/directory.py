@@ -18,6 +18,7 @@ from node.app_data.volumes.sent_files.changes import Changes, Found, Obstacle
 from node.runtime.volume_directory import sync_file_system
 from orca import safe_paths
 from orca.atomic_files import sync_directory
+from orca.model.sources.directories import GIT_PLACEHOLDERS
 from orca.model.sources.sent_files import SentFile
 from orca.safe_paths import Directory
 
@@ -46,6 +47,8 @@ class SentDirectory:
     def __init__(self, root: Path) -> None:
         self._root = root
         self._stamps: dict[bytes, tuple[int, int] | None] = {}
+        self.changed_at_ms = 0
+        """When an inspected file other than a placeholder last changed. Programs cannot set that time."""
 
     def inspect(self, path: bytes) -> Found:
         """Return what is at `path`. `apply` changes that file only if it is still the same."""
@@ -68,6 +71,8 @@ class SentDirectory:
             return Obstacle(tuple(path + b"/" + os.fsencode(file) for file in files) if path else (path,))
 
         self._stamps[path] = _stamp(status)
+        if entry.name not in GIT_PLACEHOLDERS:
+            self.changed_at_ms = max(self.changed_at_ms, status.st_ctime_ns // 1_000_000)
         if stat.S_ISLNK(status.st_mode):
             return SentFile(hashlib.sha256(safe_paths.link_target(entry)).digest(), 0o777, is_link=True)
         if not stat.S_ISREG(status.st_mode):

@@ -46,9 +46,13 @@ class ReviewRequest(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ReviewResponse(msgspec.Struct, frozen=True, kw_only=True):
-    """What an update would do; see `Changes`. The origin of the files is not known if Orca has no record of any."""
+    """What an update would do; see `Changes`. The origin of the files is not known if Orca has no record of any.
+
+    `changed_at_ms` is when the files that had to be compared last changed.
+    """
 
     is_origin_known: bool = True
+    changed_at_ms: int = 0
     updated: FileList = FileList()
     deleted: FileList = FileList()
     conflicts: FileList = FileList()

@@ -268,9 +268,11 @@ class FileUpdater:
             else:
                 sent = await self._sent_versions(root)
             wanted = flatten(root.place, [(root.place, sent[-1]), *layers])
-            changes = await on_disk(_plan, SentDirectory(root.path), sent, wanted, root.mounted)
+            directory = SentDirectory(root.path)
+            changes = await on_disk(_plan, directory, sent, wanted, root.mounted)
         return ReviewResponse(
             is_origin_known=is_known,
+            changed_at_ms=directory.changed_at_ms,
             updated=FileList.of([*changes.writes, *changes.modes]),
             deleted=FileList.of(changes.deletions),
             conflicts=FileList.of(changes.conflicts),
