@@ -70,7 +70,9 @@ def _compare_env_file(sources: VariableSources, key: str) -> Comparison:
     is_kept = key in sources.untracked_lines
 
     harm = ""
-    if before or key in stored.senders:
+    if before and is_kept and key not in stored.senders:
+        harm = f"replaces the stored {key}, which may be that of another checkout"  # release 0.6.0 did not record it
+    elif before or key in stored.senders:
         harm = f"replaces the stored {key} with {'that of another checkout' if is_kept else 'one from git'}"
     elif is_kept and _is_unexpected(sources, key):
         names = {name for name in names if not _has_value(sources, key, name)}

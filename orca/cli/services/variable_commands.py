@@ -77,9 +77,11 @@ async def change_variables(
     variables = stored.variables
     key = None if env_file is None else posixpath.normpath(env_file)
     where = key or ", ".join(variables.variable_files)
-    for name, value in changes.items():
-        changed = variables.without_value(name, key) if value is None else variables.with_value(name, value, key)
-        if value is None and changed == variables:
+    if values_to_set := {name: value for name, value in changes.items() if value is not None}:
+        variables = variables.with_values(values_to_set, key)
+    for name in [name for name in changes if name not in values_to_set]:
+        changed = variables.without_value(name, key)
+        if changed == variables:
             raise NotFoundError(
                 f"{project} has no stored variable {name} in {where}", hint=f"see `orca secrets ls --project {project}`"
             )

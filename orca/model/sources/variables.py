@@ -7,7 +7,7 @@ marked lines of a file: while a cluster is upgraded, a node of that release can 
 """
 
 import enum
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from operator import itemgetter
 from typing import Final
 
@@ -152,43 +152,33 @@ class ProjectVariables(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=
             choices=self.choices,
         )
 
-    def with_value(self, name: str, value: str, key: str | None = None) -> "ProjectVariables":
-        """Return the result of setting a value by hand in the file `key`, or else for the project."""
+    def with_values(self, values: Mapping[str, str], key: str | None = None) -> "ProjectVariables":
+        """Return the result of setting `values` by hand in the file `key`, or else for the project."""
         scope = HandScope.PROJECT if key is None else HandScope.FILE
-        changed = self._without_lines(name, self._keys_of(name, key), is_by_hand=True)
+        lines = [Definition(name=name, template=literal(value), by_hand=scope) for name, value in values.items()]
+        changed = self._without(values.keys(), key, is_by_hand=True)
         key = key or self.variable_files[-1]
-        line = Definition(name=name, template=literal(value), by_hand=scope)
-        lines = with_lines_by_hand(changed.files.get(key, ()), [line])
-        environment = self._environment_without(name, [key])
-        return replace(changed, environment=environment, files={**changed.files, key: lines})
+        return replace(changed, files={**changed.files, key: with_lines_by_hand(changed.files.get(key, ()), lines)})
 
     def without_value(self, name: str, key: str | None = None) -> "ProjectVariables":
         """Return the result of removing the value that was set by hand, or if there is none, the remembered one."""
-        keys = self._keys_of(name, key)
-        changed = self._without_lines(name, keys, is_by_hand=True)
-        if changed == self:
-            changed = self._without_lines(name, keys, is_by_hand=False)
-        return replace(changed, environment=self._environment_without(name, keys))
+        changed = self._without({name}, key, is_by_hand=True)
+        return changed if changed.files != self.files else self._without({name}, key, is_by_hand=False)
 
-    def _keys_of(self, name: str, key: str | None) -> set[str]:
-        """Return the files in which a change of `name` in the file `key`, or in the project, takes effect."""
-        keys = set(self.variable_files) if key is None else {key}
-        if not keys.isdisjoint(self.variable_files):
-            for found, line in self.lines_by_hand():
-                if line.name == name and line.by_hand is HandScope.PROJECT:
-                    keys.add(found)
-        return keys
+    def _without(self, names: Collection[str], key: str | None, *, is_by_hand: bool) -> "ProjectVariables":
+        """Remove `names` from the file `key`, or else from the project's variables, which include the shell's."""
+        is_project = key is None or key in self.variable_files
+        keys = self.variable_files if key is None else (key,)
 
-    def _without_lines(self, name: str, keys: Collection[str], *, is_by_hand: bool) -> "ProjectVariables":
-        files = dict(self.files)
-        for key in sorted(files.keys() & keys):
-            files[key] = tuple(line for line in files[key] if (line.name, bool(line.by_hand)) != (name, is_by_hand))
-        return replace(self, files=files)
+        def is_removed(found: str, line: Definition) -> bool:
+            is_in_scope = found in keys or (is_project and line.by_hand is HandScope.PROJECT)
+            return is_in_scope and line.name in names and bool(line.by_hand) == is_by_hand
 
-    def _environment_without(self, name: str, keys: Collection[str]) -> dict[str, str]:
-        if set(keys).isdisjoint(self.variable_files):
-            return self.environment
-        return {other: value for other, value in self.environment.items() if other != name}
+        files = {}
+        for found, lines in self.files.items():
+            files[found] = tuple(line for line in lines if not is_removed(found, line))
+        environment = {name: value for name, value in self.environment.items() if not (is_project and name in names)}
+        return replace(self, files=files, environment=environment)
 
 
 def with_lines_by_hand(lines: Sequence[Definition], by_hand: Sequence[Definition]) -> tuple[Definition, ...]:

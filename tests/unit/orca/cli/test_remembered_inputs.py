@@ -162,7 +162,7 @@ def test_uncommitted_secret_of_a_tracked_file_is_not_reset_unasked(cluster, mine
     mine.commit({".env": "SECRET_KEY=another-placeholder"})
     assert cluster.push(mine)
 
-    cluster.stored = cluster.stored.with_value("SECRET_KEY", "made-up-123")
+    cluster.stored = cluster.stored.with_values({"SECRET_KEY": "made-up-123"})
     assert not cluster.push(mine)
     assert cluster.env["SECRET_KEY"] == "made-up-123"
 
@@ -184,7 +184,7 @@ def test_env_file_that_enters_or_leaves_git_needs_consent(cluster, mine):
 def test_value_set_by_hand_wins_until_it_is_removed(cluster, mine):
     mine.write({".env": "VERSION=1", "prod.local": "VERSION=2"})
     cluster.deploy(mine)
-    cluster.stored = cluster.stored.with_value("VERSION", "$hand")
+    cluster.stored = cluster.stored.with_values({"VERSION": "$hand"})
     for options in ({}, {"shell": {"VERSION": "9"}}, {"env_file": "prod.local"}):
         assert not cluster.deploy(mine, **options)
         assert cluster.env["VERSION"] == "$hand"

@@ -117,7 +117,7 @@ def test_env_file_beside_the_checkout_is_found_from_a_tree_at_another_depth(tmp_
 def test_changed_variable_reaches_the_lines_that_refer_to_it(tmp_path):
     compose = "name: shop\nservices: {web: {image: a, env_file: .env}}"
     _, stored = load(write(tmp_path / "ann", {"compose.yaml": compose, ".env": "WORD=old\nURL=db://$WORD"}))
-    loaded, _ = load(write(tmp_path / "bob", {"compose.yaml": compose}), stored.with_value("WORD", "n$w"))
+    loaded, _ = load(write(tmp_path / "bob", {"compose.yaml": compose}), stored.with_values({"WORD": "n$w"}))
     assert loaded.specs[0].env == {"WORD": "n$w", "URL": "db://n$w"}
 
 
@@ -140,6 +140,6 @@ def test_lines_that_an_earlier_release_stored_for_a_tracked_file_keep_their_valu
 
 
 def test_stored_variable_cannot_take_the_values_to_another_project(tmp_path):
-    stored = ProjectVariables().with_value("COMPOSE_PROJECT_NAME", "other")
+    stored = ProjectVariables().with_values({"COMPOSE_PROJECT_NAME": "other"})
     with pytest.raises(InvalidRequestError, match="names them other"):
         load(write(tmp_path / "shop", {"compose.yaml": "services: {web: {image: a}}"}), stored)
