@@ -110,7 +110,7 @@ class GoingBack:
         site.name, site.domain = f"pr-{number}", f"pr-{number}.{site.domain}"
         absent = self._uploads.lineage.absent
         expected = {upload.name for upload in self._uploads.acknowledged} - absent
-        deploy = ("deploy", self._uploads.check_out(host), "-p", site.name)
+        deploy = ("deploy", *self._uploads.check_out(host), "-p", site.name)
         if self._uploads.release.has_secret:
             self._operator.orca("secrets", "set", f"{site.name}/{SECRET}", stdin=self._uploads.release.password)
         is_deployed = self._operator.orca(*deploy, "--data-from", PRESS, "--expires", "1h", *PATIENT)
@@ -176,7 +176,7 @@ class GoingBack:
 
     def _deploy(self, **changes):
         self._uploads.release = self._uploads.release._replace(**changes)
-        self._succeed("deploy", self._uploads.check_out(self._operator.host), "--prune", *PATIENT)
+        self._succeed("deploy", *self._uploads.check_out(self._operator.host), "--prune", *PATIENT)
         self._deployed_at = time.time()
         self.wait_for_release()
 

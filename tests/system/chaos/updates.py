@@ -40,10 +40,10 @@ class Updates:
     def update(self, step):
         """Begin an update, and judge it once the faults have stopped."""
         release = self._uploads.release._replace(build=next(self._builds))
-        file = self._uploads.check_out(self._operator.host, release)
+        files = self._uploads.check_out(self._operator.host, release)
         self._push(release.build, AT_START[step.variant])
 
-        if self._operator.orca("deploy", file, "--rehearse", "--detach"):
+        if self._operator.orca("deploy", *files, "--rehearse", "--detach"):
             self._wait(self._latest, "the update has begun")
         elif not self._going_back.has_faults:
             self._history.violate(f"an update of {PRESS} did not begin, without a fault")

@@ -49,7 +49,10 @@ class Uploads:
                 host.docker("pull", image)
 
     def check_out(self, host, release=None):
-        """Write the files of `release`, by default the present one, on `host.terminal`. Return the Compose path."""
+        """Write the files of `release`, by default the present one, on `host.terminal`.
+
+        Return the arguments that deploy them. Each checkout is fresh, so a changed `.env` must be named.
+        """
         release, directory = release or self.release, f"checkout/{PRESS}"
         shutil.rmtree(host.terminal.path(directory), ignore_errors=True)
         files = Blog(self._cluster, host.terminal, directory)
@@ -60,7 +63,7 @@ class Uploads:
         files.edit("compose.yaml", "services:\n  wordpress:", f"services:\n  {release.web}:")
         for variable in ("WORDPRESS_DB_PASSWORD", "MARIADB_PASSWORD") if release.has_secret else ():
             files.edit("compose.yaml", f"{variable}: .*", f"{variable}: $${{secrets.{SECRET}}}")
-        return f"{directory}/compose.yaml"
+        return f"{directory}/compose.yaml", "--env-file", f"{directory}/.env"
 
     def start_visitors(self):
         self.site.visitors.start()
