@@ -646,8 +646,8 @@ class WebhookRecord(Record, frozen=True, kw_only=True):
     means that its creator has lost access (schema 2). For `owner` (schema 6), see `sso_users`.
 
     Since schema 7, it may deploy a `directory`, and check the branch every `poll_s`, for which it needs no `domain`.
-    `head` is the last commit that it tried to deploy, with that deploy's `error` and `warnings`. `fingerprint`
-    identifies the state in which a successful one left the project. `fetch_error` says why the branch is unreadable.
+    `head` is the last commit that it tried to deploy, with that deploy's `error` and `warnings`. `fingerprint` is the
+    digest of the project's files in it. `fetch_error` is the obstacle since then, after which it tries again.
     """
 
     id: WebhookId

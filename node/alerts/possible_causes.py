@@ -14,6 +14,7 @@ from node.monitoring.alert_rules import SPECS
 from node.monitoring.alert_rules.services import STALL_STREAK
 from orca.model.alert import AlertRule, CauseKind, PossibleCause
 from orca.model.failure_hints import split_hint
+from orca.model.sources.commit_outcome import Obstacle
 from orca.model.units import format_bytes
 
 CAUSES_MAX: Final = 4
@@ -127,6 +128,9 @@ def _marker_causes(finding: Finding) -> list[PossibleCause]:
             return exit_code_causes(finding.name, dict(finding.exit_codes))
         case AlertRule.START_FAILED:
             return start_error_causes(finding.name, finding.reason)
+        case AlertRule.WEBHOOK_FAILED:
+            named = (obstacle.value for obstacle in Obstacle if obstacle.value in finding.reason)
+            return [_cause(text, "its last attempt said so", "orca webhook ls") for text in named][:1]
         case AlertRule.OUT_OF_MEMORY | AlertRule.MEMORY_PRESSURE:
             return [msgspec.structs.replace(one, kind=_K.OUT_OF_MEMORY) for one in _common_causes(finding)]
         case AlertRule.SLOW_ANSWERS if STALL_STREAK in finding.figures:

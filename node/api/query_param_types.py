@@ -98,14 +98,19 @@ class RemoveQuery(_Params, frozen=True):
     request_id: Annotated[RequestId, Meta(min_length=1, max_length=128, description="Idempotency key")] | None = None
 
 
-class SpecsQuery(_Params, frozen=True):
+class ConsentQuery(_Params, frozen=True):
+    """Parameters of a request that deploys."""
+
+    accepts_harm: Annotated[bool, Meta(description="Deploy even if the plan has `harms`")] = False
+
+
+class SpecsQuery(ConsentQuery, frozen=True):
     """Parameters of deploys and plans. `project` is only for a TOML or YAML body."""
 
     project: _Project | None = None
     keep_images: Annotated[bool, Meta(description="Keep the pinned image where its name is unchanged")] = False
     ticket: Annotated[int, Meta(ge=0, le=2**53, description="From `POST /v1/deploy-tickets`")] = 0
     plan: Annotated[str, Meta(max_length=64, description="Deploy only as the plan with this `digest` showed")] = ""
-    accepts_harm: Annotated[bool, Meta(description="Deploy even if the plan has `harms`")] = False
 
 
 class SecretsQuery(ReadQuery, frozen=True):

@@ -2,7 +2,7 @@
 
 Output reaches the pushing user. The working directory is the repository. The environment provides the API address that
 acts as that user (`ORCA_NODE`), the project (`ORCA_PROJECT`), a scratch directory (`ORCA_FOLDER`) and the deploy's
-ticket. A webhook checks out its commit in that directory itself, and then runs this program.
+ticket. A webhook checks out its commit in that directory itself, and then runs this program; see `commit_outcome`.
 """
 
 import os
@@ -19,14 +19,15 @@ from orca.cli.interrupt import run_until_interrupt
 from orca.cli.output.console import Console
 from orca.cli.output.text_layout import clean
 from orca.cli.parser_and_dispatch import Session, first_error, report_error
-from orca.cli.services.deploy_commit import deploy_tree
+from orca.cli.services.deploy_commit import CommitDeploy
 from orca.commands.consent import Consent
 from orca.commands.deploy import DeployOptions
-from orca.errors import InvalidRequestError, OrcaError
-from orca.git_checkout import Checkout, checkout_path, describe_commit
+from orca.errors import InvalidRequestError, OrcaError, to_body
+from orca.git_checkout import Checkout, MissingContent, checkout_path, describe_commit
 from orca.model.deploy_ticket import TICKET_VARIABLE
 from orca.model.git_push import BRANCHES
 from orca.model.ids import ProjectName
+from orca.model.sources.commit_outcome import OUTCOME_FILE, TRIED_FILES_VARIABLE, WEBHOOK_VARIABLE
 from orca.model.updates.progress import REHEARSAL_MARK, RehearsalRequest
 
 _POINTERS_SHOWN: Final = 5
@@ -85,8 +86,8 @@ def parse_push_options(environ: Mapping[str, str]) -> tuple[DeployOptions, str]:
     return options, directory
 
 
-async def check_out_push(console: Console, updates: Iterable[str], folder: Path) -> str:
-    """Check out the pushed commit in `folder`, warn about what a push does not carry, and return its description."""
+async def check_out_push(console: Console, updates: Iterable[str], folder: Path) -> tuple[str, MissingContent]:
+    """Check out the pushed commit in `folder`. Return its description, and what a push does not carry."""
     commit = chosen_commit(updates, console)
     subject = await describe_commit(console.environ, commit)
     checkout = Checkout(folder)
@@ -104,7 +105,7 @@ async def check_out_push(console: Console, updates: Iterable[str], folder: Path)
     if missing.submodules or missing.pointers:
         console.note("hint: `orca deploy` and webhooks include submodules and LFS files")
     console.note(f"deploying {subject}")
-    return subject
+    return subject, missing
 
 
 def enter_directory(tree: Path, directory: str) -> None:
@@ -119,22 +120,32 @@ def enter_directory(tree: Path, directory: str) -> None:
 
 
 async def deploy_push(session: Session, updates: Iterable[str]) -> int:
-    """Deploy the pushed commit and return the exit code."""
+    """Deploy the pushed commit, or the one that a webhook has checked out, and return the exit code."""
     environ = session.console.environ
     options, directory = parse_push_options(environ)
-    folder = Path(environ["ORCA_FOLDER"])
-    tree = checkout_path(folder)
-    is_push = not tree.exists()
-    if options.consent is None:
-        remedy = "push with `-o yes`" if is_push else f"run `orca webhook run {environ['ORCA_PROJECT']} --yes`"
-        options = msgspec.structs.replace(options, consent=Consent(remedy=remedy))
-    if is_push:
-        subject = await check_out_push(session.console, updates, folder)
+    folder, webhook = Path(environ["ORCA_FOLDER"]), environ.get(WEBHOOK_VARIABLE)
+    missing = MissingContent()
+    if webhook is None:
+        subject, missing = await check_out_push(session.console, updates, folder)
         options = msgspec.structs.replace(options, note=options.note or subject)
+    if options.consent is None:
+        remedy = "push with `-o yes`" if webhook is None else f"run `orca webhook run {webhook} --yes`"
+        options = msgspec.structs.replace(options, consent=Consent(remedy=remedy))
+
+    tree = checkout_path(folder)
     if options.rehearsal is not None:
         tree.with_name(REHEARSAL_MARK).touch()
-    enter_directory(tree, directory)
-    return await deploy_tree(session, ProjectName(environ["ORCA_PROJECT"]), tree, options)
+    project = ProjectName(environ["ORCA_PROJECT"])
+    deploy = CommitDeploy(project, tree, options, missing, environ.get(TRIED_FILES_VARIABLE))
+    try:
+        enter_directory(tree, directory)
+        return await deploy.run(session)
+    except Exception as error:
+        if isinstance(known := first_error(error), OrcaError):
+            deploy.outcome.error = to_body(known)
+        raise
+    finally:
+        tree.with_name(OUTCOME_FILE).write_bytes(msgspec.json.encode(deploy.outcome))
 
 
 def main() -> None:

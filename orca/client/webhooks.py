@@ -18,9 +18,10 @@ class WebhookCalls(CallGroup):
         """Create a webhook that deploys a branch."""
         return await self._write("PUT", _path(webhook), WebhooksReply, request)
 
-    async def run(self, webhook: WebhookId) -> WebhooksReply:
-        """Deploy the head of the branch now, unless that is running."""
-        return await self._call("POST", f"{_path(webhook)}/run", WebhooksReply, is_write=True)
+    async def run(self, webhook: WebhookId, *, accepts_harm: bool = False) -> WebhooksReply:
+        """Deploy the head of the branch now."""
+        query = "?accepts_harm=true" if accepts_harm else ""
+        return await self._call("POST", f"{_path(webhook)}/run{query}", WebhooksReply, is_write=True)
 
     async def enable(self, webhook: WebhookId) -> WebhooksReply:
         """Enable a disabled webhook, which then belongs to the caller."""

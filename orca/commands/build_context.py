@@ -9,6 +9,7 @@ import stat
 import tarfile
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Iterable
 from contextlib import aclosing
+from functools import partial
 from pathlib import Path
 from tempfile import TemporaryFile
 from typing import BinaryIO, Final
@@ -137,22 +138,27 @@ async def context_chunks(root: Path, dockerfile: str) -> AsyncIterator[bytes]:
 
 def build_chunks(build: BuildSpec, request: ImageBuild) -> AsyncGenerator[bytes, None]:
     """Return the tar stream of all local contexts of `build`. It raises like `context_chunks`."""
+    return _chunks(partial(_build_entries, build, request))
 
-    def entries() -> list[_Entry]:
-        root = Path(build.context)
-        if build.options.url:
-            found = []
-        elif build.options.dockerfile_text:
-            found = _entries(root, _list(root, root / ".dockerignore"))
-        elif request.options.dockerfile_text:
-            found = _entries(root, _list(root, ignore_file(root, build.dockerfile)))
-        else:
-            found = _entries(root, list_context(root, request.dockerfile))
-        for index, other in enumerate(map(Path, build.directories)):
-            found += _entries(other, _list(other, other / ".dockerignore"), f"{CONTEXTS_DIRECTORY}/{index}/")
-        return found
 
-    return _chunks(entries)
+def context_paths(build: BuildSpec) -> list[Path]:
+    """Return the files and directories that are sent for `build`. Blocks. Raises InvalidRequestError."""
+    return [path for path, _, _ in _build_entries(build, request_of(build))]
+
+
+def _build_entries(build: BuildSpec, request: ImageBuild) -> list[_Entry]:
+    root = Path(build.context)
+    if build.options.url:
+        found = []
+    elif build.options.dockerfile_text:
+        found = _entries(root, _list(root, root / ".dockerignore"))
+    elif request.options.dockerfile_text:
+        found = _entries(root, _list(root, ignore_file(root, build.dockerfile)))
+    else:
+        found = _entries(root, list_context(root, request.dockerfile))
+    for index, other in enumerate(map(Path, build.directories)):
+        found += _entries(other, _list(other, other / ".dockerignore"), f"{CONTEXTS_DIRECTORY}/{index}/")
+    return found
 
 
 def _entries(root: Path, listed: Iterable[tuple[str, os.stat_result]], prefix: str = "") -> list[_Entry]:

@@ -30,7 +30,8 @@ class WebhookView(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
 
     `commit` is the last deployed commit. `is_disabled` means that `created_by`, who created or last enabled it, has
     lost access. `head` is the last commit that it tried to deploy, with that deploy's `error` and `warnings`.
-    `fetch_error` says why the branch could not be read since. `address` is empty for a webhook that only polls.
+    `fetch_error` is the obstacle since then, after which it tries again.
+    `address` is empty for a webhook that only polls.
     """
 
     id: WebhookId

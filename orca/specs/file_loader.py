@@ -45,7 +45,7 @@ class ComposeOptions(msgspec.Struct, frozen=True, kw_only=True):
 
     `env_files` are those of `--env-file`, unless their values are already in the environment. `stored_of` returns what
     a project has stored, and `checkout_at` what git says about a directory. Untrusted files may refer to anything
-    inside `fence`, which is by default their own directory.
+    inside `fence`, which is by default their own directory. `visited` collects the paths that they refer to.
     """
 
     overrides: tuple[Path, ...] = ()
@@ -57,6 +57,7 @@ class ComposeOptions(msgspec.Struct, frozen=True, kw_only=True):
     stored_of: Callable[[ProjectName], VariablesReply] | None = None
     checkout_at: Callable[[Path], Checkout] | None = None
     fence: Path | None = None
+    visited: set[Path] = set()
 
 
 def load_path(
@@ -182,6 +183,7 @@ class _Loader:
             environment=self.environment,
             env_files=self.options.env_files if self.options.has_env_files else None,
             piped=self.options.piped,
+            visited=self.options.visited,
         )
 
     def _checkout_at(self, directory: Path) -> Checkout:

@@ -30,7 +30,7 @@ class ProjectFiles:
     """The files of the project in the directory `base`. Untrusted files may not refer to anything outside `fence`.
 
     `environment` is the shell's. `env_files` are those of `--env-file`; None if that was not given. `piped` collects
-    what was read from named pipes.
+    what was read from named pipes, and `visited` the paths inside the fence that were asked for.
     """
 
     base: Path
@@ -40,6 +40,7 @@ class ProjectFiles:
     environment: Mapping[str, str]
     env_files: Sequence[Path] | None
     piped: MutableMapping[Path, bytes]
+    visited: set[Path]
 
     def key(self, directory: Path, path: str) -> str:
         """Return the name under which the project stores a file. It is the same in every checkout."""
@@ -53,6 +54,7 @@ class ProjectFiles:
         """Raise InvalidRequestError if an untrusted `path` leads outside the fence."""
         if self.fence is not None:
             check_inside(path, self.fence)
+            self.visited.add(path)
 
     def may_read(self, file: Path, key: str) -> bool:
         """Raise InvalidRequestError for a file outside the fence, unless a stored copy stands in for it."""

@@ -169,7 +169,7 @@ class CreateWebhook(Change, frozen=True, kw_only=True, tag="create_webhook"):
 
 
 class SettleWebhook(Change, frozen=True, kw_only=True, tag="settle_webhook"):
-    """Record the outcome of a deploy of `commit`. With an empty one, `error` says why the branch cannot be read."""
+    """Record the outcome of a deploy of `commit`. With an empty one, `error` is an obstacle that may pass."""
 
     webhook: WebhookId
     commit: str

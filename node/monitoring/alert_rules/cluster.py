@@ -71,10 +71,7 @@ RULES: Final = (
         raised_at=frozenset({Severity.ERROR}),  # a deploy that the same webhook superseded is a warning
         unit="webhook",
         headline="A deploy triggered by a git webhook failed.",
-        causes=(
-            ("the commit is not deployable", "its deploy failed", "orca events"),
-            ("the git host rejected the node's credentials", "its deploy failed", "orca webhook"),
-        ),
+        causes=(("the webhook has stored the reason", "its deploy failed", "orca webhook ls"),),
     ),
     RuleSpec(
         rule=AlertRule.STANDBY_STALE,

@@ -8,7 +8,7 @@ from typing import Any, Final
 import msgspec
 
 from node.api.permissions import DEPLOYER, VIEWER, Permission, Scope
-from node.api.query_param_types import EndQuery, ProjectQuery
+from node.api.query_param_types import ConsentQuery, EndQuery, ProjectQuery
 from node.api.routing import CHANGE_ERRORS, Call, NoBody, NoQuery, route
 from node.cluster.endpoints.secrets import forward_to_member
 from node.cluster.secrets import SecretControl
@@ -16,6 +16,7 @@ from node.core.egress import ALLOW_HINT, Egress
 from node.core.proposer import Proposer
 from node.core.state_freshness import StateReader
 from node.services.git.webhook_management import WebhookService, check_enabled
+from node.services.git.webhook_policy import Trigger
 from orca.errors import (
     ForbiddenError,
     InvalidRequestError,
@@ -32,7 +33,7 @@ class WebhookEndpoints:
     """Routes that manage git webhooks."""
 
     webhooks: WebhookService
-    check_branch: Callable[[WebhookId], None]
+    check_branch: Callable[[WebhookId, Trigger], None]
     secrets: SecretControl
     proposer: Proposer
     reader: StateReader
@@ -84,14 +85,14 @@ class WebhookEndpoints:
         "POST",
         "/v1/webhooks/{webhook}/run",
         Permission(DEPLOYER, Scope.LOOKUP, action="run_webhook", is_audited_here=True),
-        summary="Trigger a webhook: deploy the head of its branch unless that is running",
+        summary="Trigger a webhook: deploy the head of its branch, even if it has done so before",
         status=202,
         errors=(NotFoundError,),
     )
-    async def run_webhook(self, call: Call[NoQuery, NoBody]) -> WebhooksReply:
+    async def run_webhook(self, call: Call[ConsentQuery, NoBody]) -> WebhooksReply:
         webhook = self._name(call)
         check_enabled(self.webhooks.find(webhook, call.caller.can_access))
-        self.check_branch(webhook)
+        self.check_branch(webhook, Trigger.RUN_WITH_CONSENT if call.query.accepts_harm else Trigger.RUN)
         reply = self.webhooks.list()
         return msgspec.structs.replace(reply, webhooks=tuple(one for one in reply.webhooks if one.id == webhook))
 

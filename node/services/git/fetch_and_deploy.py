@@ -4,9 +4,11 @@ import re
 import subprocess
 import sys
 from collections.abc import Callable, Mapping
+from dataclasses import dataclass
 from pathlib import PurePosixPath
 from typing import Final
 
+import msgspec
 import trio
 
 from consensus.state.records import WebhookRecord
@@ -16,8 +18,9 @@ from node.services.git.push_receiver import PUSH_S, REHEARSED_PUSH_S, PushReceiv
 from node.services.git.remote_access import is_http_url
 from node.services.git.remote_checkout import RemoteCheckout
 from orca.child_processes import run_program
-from orca.errors import DeployFailedError, InvalidRequestError
+from orca.errors import ConsentRequiredError, DeployFailedError, ErrorBody, InvalidRequestError, NotDeliveredError
 from orca.model.roles_and_ca_states import ApiRole
+from orca.model.sources.commit_outcome import OUTCOME_FILE, TRIED_FILES_VARIABLE, WEBHOOK_VARIABLE, CommitOutcome
 from orca.model.units import format_duration
 
 CHECKOUT_S: Final = 1800.0
@@ -41,28 +44,37 @@ def check_source(address: str, branch: str, directory: str = "") -> None:
         )
 
 
+@dataclass(frozen=True, kw_only=True)
+class CommitOrder:
+    """A commit to deploy, unless the files that the project uses have the digest `tried_files`."""
+
+    commit: str
+    ticket: int
+    tried_files: str
+    has_consent: bool
+
+
 async def deploy_commit(
     receiver: PushReceiver,
     hook: WebhookRecord,
     source: RemoteCheckout,
-    commit: str,
-    ticket: int,
+    order: CommitOrder,
     check_allowed: Callable[[], None],
-) -> None:
-    """Deploy `commit` with the webhook's permissions. Its warnings are added to `source`, even if it fails.
+) -> CommitOutcome:
+    """Deploy a commit with the webhook's permissions. Its warnings are added to `source`, even if it fails.
 
-    Raises a group with the error of the checkout, or with DeployFailedError.
+    A failed deploy is an outcome. Raises a group with the error of the checkout, or with DeployFailedError.
     """
     caller = Caller(actor=f"webhook:{hook.id}", origin=hook.repository, role=ApiRole.DEPLOYER, projects=hook.projects)
     limit_s = REHEARSED_PUSH_S if hook.rehearse else PUSH_S
-    async with receiver.workspace(hook.project, caller, ticket) as (folder, more):
+    async with receiver.workspace(hook.project, caller, order.ticket) as (folder, more):
         with trio.move_on_after(CHECKOUT_S) as timeout:
-            subject = await source.check_out(commit, folder)
+            subject = await source.check_out(order.commit, folder)
         if timeout.cancelled_caught:
-            raise DeployFailedError(f"the checkout timed out after {format_duration(CHECKOUT_S)}")
+            raise NotDeliveredError(f"the checkout timed out after {format_duration(CHECKOUT_S)}")
         check_allowed()  # the checkout may have taken minutes
 
-        environ = receiver.git.environ(more={**more, **push_options(hook, subject)})
+        environ = receiver.git.environ(more={**more, **hook_environment(hook, order, subject)})
         command = [sys.executable, "-P", "-m", PROGRAM]
         try:
             done = await run_program(command, stderr=subprocess.STDOUT, env=environ, limit_s=limit_s)
@@ -72,16 +84,25 @@ async def deploy_commit(
         output = done.stdout.decode(errors="replace")
         # The output of builds and replicas is indented, so it cannot pass for a warning.
         source.warnings += [line.removeprefix(_WARNING) for line in output.splitlines() if line.startswith(_WARNING)]
-        if done.returncode:
-            raise DeployFailedError(failure_reason(output))
+        try:
+            outcome = msgspec.json.decode(await trio.Path(folder, OUTCOME_FILE).read_bytes(), type=CommitOutcome)
+        except FileNotFoundError as error:  # the program was killed
+            raise DeployFailedError(failure_reason(output)) from error
+
+    if done.returncode:
+        code = DeployFailedError.code if outcome.error is None else outcome.error.code
+        hint = outcome.error.hint if outcome.error and code == ConsentRequiredError.code else ""
+        outcome.error = ErrorBody(code=code, message=failure_reason(output), hint=hint)
+    return outcome
 
 
-def push_options(hook: WebhookRecord, subject: str) -> Mapping[str, str]:
-    """Return the environment in which git would pass the webhook's settings to the hook."""
-    options = [f"note={subject}", f"directory={hook.directory or '.'}"]
-    options += [name for name, is_set in (("prune", hook.prune), ("rehearse", hook.rehearse)) if is_set]
+def hook_environment(hook: WebhookRecord, order: CommitOrder, subject: str) -> Mapping[str, str]:
+    """Return the webhook's settings for the hook's program. Most of them are options that git would pass to it."""
+    flags = {"prune": hook.prune, "rehearse": hook.rehearse, "yes": order.has_consent}
+    options = [f"note={subject}", f"directory={hook.directory or '.'}", *filter(flags.get, flags)]
     environ = {f"GIT_PUSH_OPTION_{number}": option for number, option in enumerate(options)}
-    return {**environ, "GIT_PUSH_OPTION_COUNT": str(len(options))}
+    environ["GIT_PUSH_OPTION_COUNT"] = str(len(options))
+    return {**environ, WEBHOOK_VARIABLE: hook.id, TRIED_FILES_VARIABLE: order.tried_files}
 
 
 def failure_reason(said: str) -> str:

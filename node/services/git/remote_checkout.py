@@ -19,7 +19,14 @@ from node.services.git.lfs_client import download_files
 from node.services.git.remote_access import RemoteAccess
 from node.services.git.socks_proxy import socks_proxy
 from orca.child_processes import last_line, run_program
-from orca.errors import ForbiddenError, InvalidRequestError, NotDeliveredError, OrcaError, PayloadTooLargeError
+from orca.errors import (
+    ForbiddenError,
+    InvalidRequestError,
+    NotDeliveredError,
+    OrcaError,
+    PayloadTooLargeError,
+    UnauthorizedError,
+)
 from orca.git_checkout import BYTES_MAX, Checkout, LfsObject, describe_commit, run_git
 from orca.model.allowed_hosts import Address
 from orca.model.units import format_duration
@@ -27,6 +34,7 @@ from orca.model.units import format_duration
 FETCH_S: Final = 300.0
 SUBMODULES_MAX: Final = 100
 _SHA256_DIGITS: Final = 64
+_ASKS_FOR_LOGIN: Final = b"terminal prompts disabled"
 
 
 class RemoteCheckout:
@@ -138,6 +146,9 @@ class RemoteCheckout:
             raise PayloadTooLargeError(f"cannot fetch {url}: the limit for all repositories is {BYTES_MAX >> 30} GiB")
         if denied := next((failure for failure in failures if isinstance(failure, DeniedError)), None):
             raise ForbiddenError(f"cannot fetch {url}: {denied.strerror}; {ALLOW_HINT}")
+        if _ASKS_FOR_LOGIN in done.stderr:  # git's response to the status 401
+            problem = "rejected the token or password" if authorization else "needs credentials"
+            raise UnauthorizedError(f"cannot fetch {url}: its host {problem}")
         raise NotDeliveredError(f"cannot fetch {url}: {failures[-1] if failures else last_line(done.stderr)}")
 
     def _may_receive(self, size_bytes: int) -> bool:

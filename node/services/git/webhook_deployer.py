@@ -1,13 +1,5 @@
-"""Decide whether a webhook's branch needs a deploy, run that, and record the outcome.
+"""Deploy the branch of a webhook as `webhook_policy` decides, and record the outcome."""
 
-A *request* asks for the head of the branch to run, so it deploys unless that is so already. The last commit that the
-webhook deployed does not tell: a failed deploy, a rollback or a user may have changed the project since.
-
-A *poll* expresses nobody's wish, so it deploys only a head that the webhook has not tried last. It therefore neither
-undoes a rollback nor repeats a failure.
-"""
-
-import hashlib
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from typing import Final
@@ -16,7 +8,6 @@ import structlog
 import trio
 from msgspec.structs import replace
 
-from consensus.state.cluster import ClusterState
 from consensus.state.commands import SettleWebhook
 from consensus.state.handlers.deploy_order import order_conflict, subjects_of
 from consensus.state.handlers.git_webhooks import WARNINGS_MAX
@@ -26,40 +17,44 @@ from consensus.state.releases import services_of
 from node.core.egress import Egress
 from node.core.event_identity import Record
 from node.core.proposer import Proposer
-from node.services.git.fetch_and_deploy import deploy_commit
+from node.services.git.fetch_and_deploy import CommitOrder, deploy_commit
 from node.services.git.push_receiver import PushReceiver
 from node.services.git.remote_access import RemoteAccess
 from node.services.git.remote_checkout import RemoteCheckout
 from node.services.git.webhook_management import check_enabled
-from orca.errors import DeployFailedError, ForbiddenError, InvalidRequestError, OrcaError, PayloadTooLargeError
+from node.services.git.webhook_policy import Trigger, is_retried, needs_checkout, obstacle_of, tried_files
+from orca.errors import (
+    ForbiddenError,
+    InvalidRequestError,
+    OrcaError,
+    from_body,
+)
 from orca.model.event import EventKind, Severity
-from orca.model.ids import ProjectName, SecretId
+from orca.model.ids import SecretId
 from orca.model.roles_and_ca_states import Author
+from orca.model.sources.commit_outcome import CommitOutcome, Obstacle
 
-RETRY_PAUSES_S: Final = (5.0, 30.0)
-"""A git host may send the webhook before the commit can be fetched."""
-_NOT_RETRIED: Final = (DeployFailedError, ForbiddenError, InvalidRequestError, PayloadTooLargeError)
+QUIET_PAUSES_S: Final = (5.0, 30.0)
+"""A git host may send the webhook before the commit can be fetched, and a short outage needs no alert."""
 _log = structlog.get_logger("orca.webhooks")
 
 
 @dataclass
 class _Attempt:
-    """`commit` stays empty if the head of the branch is unknown, or needs no deploy."""
+    """`commit` stays empty if the head of the branch is unknown, or was tried before. `error` goes with `obstacle`."""
 
     ticket: int = 0
     commit: str = ""
+    outcome: CommitOutcome = field(default_factory=CommitOutcome)
+    is_unrelated: bool = False
+    is_update: bool = False
+    obstacle: Obstacle | None = None
     error: str = ""
     warnings: list[str] = field(default_factory=list)
 
-
-def fingerprint(state: ClusterState, project: ProjectName) -> str:
-    """Return a digest that changes with the services of `project`, and with the secrets that a deploy may read."""
-    facts = [
-        f"{service.id} {service.created_at_ms} {service.current.revision} {service.is_stopped}"
-        for service in services_of(state, project)
-    ]
-    facts += [secret.pin.key for secret in state.secrets.values() if project in secret.id.split("/")]
-    return hashlib.sha256("\n".join(sorted(facts)).encode()).hexdigest()
+    @property
+    def is_retried(self) -> bool:
+        return self.obstacle is not None and (not self.commit or is_retried(self.obstacle))
 
 
 @dataclass(frozen=True)
@@ -77,32 +72,21 @@ class WebhookDeployer:
         found = self.proposer.state.webhooks.get(hook.id)
         return found if found is not None and found.created_at_ms == hook.created_at_ms else None
 
-    async def has_news(self, hook: WebhookRecord) -> bool:
-        """Return whether a poll has anything to deploy or to report. This writes nothing to the log."""
+    async def head(self, hook: WebhookRecord) -> str | None:
+        """Return the head of the branch; None if it cannot be read. This writes nothing to the log."""
         try:
             source = await self._source(hook)
-            head = await source.head(hook.branch)
+            return await source.head(hook.branch)
         except Exception:  # noqa: BLE001 - `deploy` meets the same error, and reports it
-            return not hook.fetch_error
-        return head != hook.head or bool(hook.fetch_error)
+            return None
 
-    async def deploy(self, hook: WebhookRecord, *, is_poll: bool) -> None:
+    async def deploy(self, hook: WebhookRecord, trigger: Trigger) -> None:
         """Deploy the head of the branch if that is needed. A failure becomes an event."""
-        earlier_updates = {update.id for update in self.proposer.state.updates.values()}
-        for pause_s in (*RETRY_PAUSES_S, None):
-            attempt = _Attempt()
-            try:
-                await self._try(hook, attempt, is_poll=is_poll)
-            except Exception as error:  # noqa: BLE001 - a full disk or a bug must fail only this deploy
-                cause = _first_cause(error)
-                if not isinstance(cause, OrcaError):
-                    _log.exception("webhook deploy failed unexpectedly", webhook=hook.id)
-                elif pause_s is not None and not isinstance(cause, _NOT_RETRIED):
-                    _log.info("failed to fetch branch, retrying", reason=cause.message)
-                    await trio.sleep(pause_s)
-                    continue
-                attempt.error = _line(_reason(cause))
-            break
+        attempt = await self._attempt(hook, trigger)
+        for pause_s in () if hook.fetch_error else QUIET_PAUSES_S:
+            if attempt.obstacle is Obstacle.GIT_HOST:
+                await trio.sleep(pause_s)
+                attempt = await self._attempt(hook, trigger)
 
         actor = f"webhook:{hook.id}"
         marks = self.proposer.state.deploy_marks.values()
@@ -111,28 +95,60 @@ class WebhookDeployer:
             # Only a warning: the later deploy's result decides the alert, and is the one to keep.
             text = f"the deploy of {attempt.commit[:12]} was superseded by a later one of {hook.branch}"
             self._report(hook, attempt, EventKind.WEBHOOK_FAILED, text, Severity.WARNING)
-        elif attempt.commit or attempt.error or hook.fetch_error:
-            await self._settle(hook, attempt)
-            updates = self.proposer.state.updates.values()
-            is_update = any(update.actor == actor and update.id not in earlier_updates for update in updates)
-            self._report_outcome(hook, attempt, is_update=is_update)
+            return
 
-    async def _try(self, hook: WebhookRecord, attempt: _Attempt, *, is_poll: bool) -> None:
+        before = self.current(hook)
+        is_news = attempt.error != hook.fetch_error if attempt.is_retried else bool(attempt.commit or hook.fetch_error)
+        if before is not None and (is_news or trigger is not Trigger.CHECK):
+            await self._settle(before, attempt)
+            self._report_outcome(before, attempt)
+
+    async def _attempt(self, hook: WebhookRecord, trigger: Trigger) -> _Attempt:
+        earlier = {update.id for update in self.proposer.state.updates.values()}
+        attempt = _Attempt()
+        try:
+            await self._try(hook, attempt, trigger)
+        except Exception as error:  # noqa: BLE001 - a full disk or a bug must fail only this deploy
+            begun = (update for update in self.proposer.state.updates.values() if update.id not in earlier)
+            attempt.is_update = any(update.actor == f"webhook:{hook.id}" for update in begun)
+            self._explain(hook, attempt, _first_cause(error))
+        return attempt
+
+    async def _try(self, hook: WebhookRecord, attempt: _Attempt, trigger: Trigger) -> None:
         source = await self._source(hook)
         attempt.ticket = await self.receiver.begin_deploy()  # first, so that a slow fetch cannot outrank a newer commit
         head = await source.head(hook.branch)
 
         current = self.current(hook)
-        if current is None or (is_poll and head == (current.head or current.commit)):
-            return
-        if head == current.commit and self._is_running(current):
+        if current is None or not needs_checkout(current, head, trigger):
             return
         attempt.commit = head
         attempt.warnings = source.warnings
-        await deploy_commit(self.receiver, hook, source, head, attempt.ticket, lambda: self._check_allowed(hook))
+        order = CommitOrder(
+            commit=head,
+            ticket=attempt.ticket,
+            tried_files=tried_files(current, trigger),
+            has_consent=trigger is Trigger.RUN_WITH_CONSENT,
+        )
+        attempt.outcome = await deploy_commit(self.receiver, hook, source, order, lambda: self._check_allowed(hook))
+        if attempt.outcome.error is not None:
+            raise from_body(attempt.outcome.error)
+        attempt.is_unrelated = attempt.outcome.files == order.tried_files
 
-    def _is_running(self, hook: WebhookRecord) -> bool:
-        return hook.fingerprint == fingerprint(self.proposer.state, hook.project)
+    def _explain(self, hook: WebhookRecord, attempt: _Attempt, cause: BaseException) -> None:
+        """Put the failure into `attempt`."""
+        if not isinstance(cause, OrcaError):
+            _log.error("webhook deploy failed unexpectedly", webhook=hook.id, exc_info=cause)
+        state = self.proposer.state
+        subjects = subjects_of(service.spec for service in services_of(state, hook.project))
+        is_superseded = bool(order_conflict(state, attempt.ticket, subjects))
+        is_accepted = attempt.outcome.is_accepted or attempt.is_update
+        attempt.obstacle = obstacle_of(cause, is_accepted=is_accepted, is_superseded=is_superseded)
+
+        reason = _reason(cause)
+        if attempt.obstacle is Obstacle.CREDENTIALS and hook.credentials is not None:
+            reason += f"; store a valid one with `orca secrets set {hook.credentials}`"
+        attempt.error = _line(reason)
 
     def _check_allowed(self, hook: WebhookRecord) -> None:
         current = self.current(hook)
@@ -152,37 +168,34 @@ class WebhookDeployer:
 
     async def _settle(self, hook: WebhookRecord, attempt: _Attempt) -> None:
         """Store the outcome."""
-        if self.current(hook) is None:
-            return
-
-        state = self.proposer.state
         stamp = self.proposer.stamp(Author(actor=f"webhook:{hook.id}"))
-        settle = SettleWebhook(
-            **stamp, webhook=hook.id, commit=attempt.commit, error=attempt.error, warnings=_limited(attempt.warnings)
-        )
-        # After a change that overlapped with this deploy, the project is not known to run the commit.
-        subjects = subjects_of(service.spec for service in services_of(state, hook.project))
-        if not attempt.error and not order_conflict(state, attempt.ticket, subjects):
-            settle = replace(settle, fingerprint=fingerprint(state, hook.project))
+        settle = SettleWebhook(**stamp, webhook=hook.id, commit=attempt.commit, fingerprint=attempt.outcome.files)
+        if attempt.is_retried:
+            settle = replace(settle, commit="", fingerprint="", error=attempt.error)
+        elif attempt.is_unrelated:  # the same files have the same outcome
+            settle = replace(settle, error=hook.error, warnings=hook.warnings)
+        else:
+            settle = replace(settle, error=attempt.error, warnings=_limited(attempt.warnings))
         try:
             await self.proposer.commit(settle)
         except OrcaError as error:
             _log.warning("cannot store the outcome of a webhook's deploy", webhook=hook.id, reason=error.message)
 
-    def _report_outcome(self, hook: WebhookRecord, attempt: _Attempt, *, is_update: bool) -> None:
+    def _report_outcome(self, hook: WebhookRecord, attempt: _Attempt) -> None:
         source = f"{hook.branch} of {hook.repository}"
-        if attempt.error and is_update:
+        if attempt.obstacle is not None and attempt.is_update:
             # Only a warning: the update sends its own notice.
             text = f"the update to {attempt.commit[:12]} did not succeed: {attempt.error}"
             self._report(hook, attempt, EventKind.WEBHOOK_FAILED, text, Severity.WARNING)
-        elif attempt.error:
-            text = f"failed to deploy {source} to {hook.project}: {attempt.error}"
+        elif attempt.obstacle is not None:
+            outlook = ", and will try again" if attempt.is_retried else ""
+            text = f"failed to deploy {source} to {hook.project}{outlook}: {attempt.obstacle.value}: {attempt.error}"
             self._report(hook, attempt, EventKind.WEBHOOK_FAILED, text, Severity.ERROR)
-        elif attempt.commit:
+        elif attempt.commit and not attempt.is_unrelated:
             text = f"deployed {source} to {hook.project}: {attempt.commit[:12]}"
             self._report(hook, attempt, EventKind.WEBHOOK_DEPLOYED, text, Severity.INFO)
-        elif self._is_running(hook):  # this resolves the alert of the failed fetch
-            text = f"{source} can be fetched again, and {hook.project} runs its head"
+        elif hook.fetch_error and not hook.error:  # this resolves the alert
+            text = f"{source} can be fetched again, and has nothing new for {hook.project}"
             self._report(hook, attempt, EventKind.WEBHOOK_DEPLOYED, text, Severity.INFO)
 
     def _report(self, hook: WebhookRecord, attempt: _Attempt, kind: EventKind, text: str, severity: Severity) -> None:

@@ -15,6 +15,7 @@ from node.core.wakeup import Wakeup
 from node.services.git.webhook_deployer import WebhookDeployer
 from node.services.git.webhook_management import check_enabled
 from node.services.git.webhook_payloads import WebhookBody, changed_branch
+from node.services.git.webhook_policy import RETRIES, Trigger, has_news
 from orca.errors import MethodNotAllowedError, NotFoundError, UnauthorizedError
 from orca.http import Request, Response, serve_http
 from orca.model.ids import WebhookId
@@ -25,6 +26,8 @@ BODY_BYTES_MAX: Final = 32 * 2**20
 DEPLOYS_MAX: Final = 2
 """Concurrent deploys per node."""
 POLLS_MAX: Final = 8
+CHECK_S_MAX: Final = 60.0
+"""While a retry is due, a webhook that does not poll checks its branch at least this often."""
 _SIGNING_HINT: Final = (
     "store GitLab's signing token with `orca secrets set PROJECT/webhook.NAME`, and check that the clocks of GitLab "
     "and the node are within five minutes"
@@ -45,7 +48,7 @@ class WebhookListener:
         self._updates = trio.CapacityLimiter(1)
         self._running: set[WebhookId] = set()
         self._again: set[WebhookId] = set()
-        self._requested: set[WebhookId] = set()
+        self._triggers: dict[WebhookId, Trigger] = {}
         self._wake, self._woken = trio.open_memory_channel[WebhookId](1_000)
 
     async def run(self, *, task_status: trio.TaskStatus[int] = trio.TASK_STATUS_IGNORED) -> None:
@@ -61,35 +64,43 @@ class WebhookListener:
                     self._running.add(webhook)
                     nursery.start_soon(self._keep_deploying, webhook)
 
-    def trigger(self, webhook: WebhookId, *, is_poll: bool = False) -> None:
-        """Schedule a check of the webhook's branch; `webhook_deployer` explains how a poll differs from a request."""
-        if not is_poll:
-            self._requested.add(webhook)
+    def trigger(self, webhook: WebhookId, trigger: Trigger = Trigger.CHECK) -> None:
+        """Schedule a check of the webhook's branch."""
+        self._triggers[webhook] = max(trigger, self._triggers.get(webhook, trigger))
         try:
             self._wake.send_nowait(webhook)
         except trio.WouldBlock:
             _log.warning("dropped webhook request: the queue is full", webhook=webhook)
 
     async def poll(self, changed: Wakeup, is_poller: Callable[[], bool]) -> None:
-        """Poll while `is_poller`, until cancelled. `changed` is signalled when the state or the leader changes."""
+        """Poll and retry while `is_poller`, until cancelled. `changed` signals a change of the state or the leader."""
         self._polled.clear()  # after a restart of this task, none of its children is left
         async with trio.open_nursery() as nursery:
             while True:
                 heard = changed.count
                 for hook in self._proposer.state.webhooks.values():
                     identity = (hook.id, hook.created_at_ms)
-                    if hook.poll_s and identity not in self._polled and is_poller():
+                    if (hook.poll_s or hook.fetch_error) and identity not in self._polled and is_poller():
                         self._polled.add(identity)
                         nursery.start_soon(self._keep_polling, hook, is_poller)
                 await changed.wait(heard)
 
     async def _keep_polling(self, first: WebhookRecord, is_poller: Callable[[], bool]) -> None:
-        while is_poller() and (hook := self._deployer.current(first)) is not None:
+        """Check the branch at its interval, and try a commit that has met an obstacle again at growing intervals."""
+        seen: str | None = None
+        pause_s, retry_at = 0.0, 0.0
+        while is_poller() and (hook := self._deployer.current(first)) is not None and (hook.poll_s or hook.fetch_error):
             if not hook.is_disabled and hook.id not in self._running:
                 async with self._polls:
-                    if await self._deployer.has_news(hook):
-                        self.trigger(hook.id, is_poll=True)
-            await trio.sleep(hook.poll_s)
+                    head = await self._deployer.head(hook)
+                if head != seen or not hook.fetch_error:  # another head may be the fix, or the end of an outage
+                    pause_s, retry_at = 0.0, 0.0
+                seen = head
+                if has_news(hook, head) and trio.current_time() >= retry_at:
+                    pause_s = RETRIES.after_s(pause_s)
+                    retry_at = trio.current_time() + pause_s
+                    self.trigger(hook.id)
+            await trio.sleep(hook.poll_s or min(pause_s, CHECK_S_MAX) or RETRIES.first_s)
         self._polled.remove((first.id, first.created_at_ms))
 
     async def _handle(self, request: Request) -> Response:
@@ -113,9 +124,8 @@ class WebhookListener:
         branch = changed_branch(fields, body.kept)
         if branch is None or branch not in {"", hook.branch}:
             return Response(body=f"nothing to do: only pushes to {hook.branch} are deployed\n".encode())
-        # A body that is too large to read may be about another branch, and must not undo a rollback.
-        self.trigger(webhook, is_poll=body.is_too_large)
-        return Response(status=202, body=f"{hook.branch} will be deployed unless it is running\n".encode())
+        self.trigger(webhook)
+        return Response(status=202, body=f"{hook.branch} will be deployed if the project's files differ\n".encode())
 
     async def _keep_deploying(self, webhook: WebhookId) -> None:
         """Deploy repeatedly until no request has arrived since the last fetch."""
@@ -125,10 +135,9 @@ class WebhookListener:
                 hook = self._proposer.state.webhooks.get(webhook)
                 async with self._updates if hook is not None and hook.rehearse else self._deploys:
                     hook = self._proposer.state.webhooks.get(webhook)
-                    is_poll = webhook not in self._requested
-                    self._requested.discard(webhook)
+                    trigger = self._triggers.pop(webhook, Trigger.CHECK)
                     if hook is not None and not hook.is_disabled:
-                        await self._deployer.deploy(hook, is_poll=is_poll)
+                        await self._deployer.deploy(hook, trigger)
                 if webhook not in self._again:
                     return
         finally:

@@ -1,29 +1,35 @@
 """Deploy the files of a commit that a push or a webhook has checked out on a node."""
 
 import os
+from collections.abc import Iterable
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import msgspec
+import trio
 
 from orca.cli.parser_and_dispatch import Session
 from orca.cli.services.deploy_input import load_for_cluster
 from orca.cli.services.lifecycle import run_change
-from orca.cli.services.service_files import FileOptions
+from orca.cli.services.service_files import FileOptions, LoadedInput
 from orca.commands.build_context import local_paths
+from orca.commands.change_outcome import ChangeOutcome
 from orca.commands.compose_adoption import with_compose_warnings
 from orca.commands.deploy import DeployInput, DeployOptions, deploy_services
-from orca.commands.progress import BuildStarted, Progress, Report
+from orca.commands.own_files import check_nothing_is_missing, digest_of_files, own_files
+from orca.commands.progress import Accepted, BuildStarted, Progress, Report
 from orca.commands.project_directories import Upload
 from orca.errors import InvalidRequestError
+from orca.git_checkout import MissingContent
 from orca.model.ids import ProjectName, display_name
+from orca.model.sources.commit_outcome import CommitOutcome
 from orca.model.spec import MountKind
 from orca.specs.file_loader import ComposeOptions
 from orca.specs.local_files import check_inside
 
 if TYPE_CHECKING:
     from orca.client import NodeClient
-    from orca.commands.change_outcome import ChangeOutcome
 
 
 def check_services(given: DeployInput, project: ProjectName, tree: Path) -> None:
@@ -56,19 +62,46 @@ def check_services(given: DeployInput, project: ProjectName, tree: Path) -> None
                 )
 
 
-async def deploy_tree(session: Session, project: ProjectName, tree: Path, options: DeployOptions) -> int:
-    """Deploy the working directory, which is in `tree`, and return the exit code."""
+@dataclass
+class CommitDeploy:
+    """Deploys the working directory, which is in `tree`, unless the files that it uses have the digest `tried_files`.
 
-    async def change(client: "NodeClient", report: Report) -> "ChangeOutcome":
+    `missing` is what the checkout lacks. The deploy fills in `outcome`.
+    """
+
+    project: ProjectName
+    tree: Path
+    options: DeployOptions
+    missing: MissingContent
+    tried_files: str | None = None
+    outcome: CommitOutcome = field(default_factory=CommitOutcome)
+
+    async def run(self, session: Session) -> int:
+        """Deploy, and return the exit code."""
+        return await run_change(session, self._change, is_deploy=True)
+
+    async def _change(self, client: "NodeClient", report: Report) -> ChangeOutcome:
         def tell(news: Progress) -> None:
             if isinstance(news, BuildStarted) and Path(news.context).is_absolute():
-                news = msgspec.structs.replace(news, context=os.path.relpath(news.context, tree))
+                news = msgspec.structs.replace(news, context=os.path.relpath(news.context, self.tree))
+            self.outcome.is_accepted |= isinstance(news, Accepted)
             report(news)
 
-        files = FileOptions(project=project, is_foreign=True, prune=options.prune, compose=ComposeOptions(fence=tree))
+        compose = ComposeOptions(fence=self.tree)
+        files = FileOptions(project=self.project, is_foreign=True, prune=self.options.prune, compose=compose)
         loaded = await load_for_cluster(client, (".",), files, Upload())
         given = await with_compose_warnings(client, loaded.projects, loaded.given)
-        check_services(given, project, tree)
-        return await deploy_services(client, given, tell, options)
+        check_services(given, self.project, self.tree)
 
-    return await run_change(session, change, is_deploy=True)
+        if self.tried_files is not None or self.missing.pointers or self.missing.submodules:
+            await trio.to_thread.run_sync(self._inspect_files, loaded, compose.visited)
+        if self.outcome.files == self.tried_files:
+            return ChangeOutcome(changes=())
+        return await deploy_services(client, given, tell, self.options)
+
+    def _inspect_files(self, loaded: LoadedInput, read: Iterable[Path]) -> None:
+        mounted = (Path(bind.mount.source) for bind in loaded.binds)
+        inside = [path for path in mounted if path.is_relative_to(self.tree)]
+        paths = own_files(read, inside, loaded.given.builds)
+        check_nothing_is_missing(paths, self.missing, self.tree)
+        self.outcome.files = digest_of_files(paths, self.tree)

@@ -102,14 +102,19 @@ async def _create(
     console.note(f"deploy it now: orca webhook run {name}", "dim")
 
 
-@webhook_command.subcommand("run", argument("name"), examples=["orca webhook run shop"])
-async def _run(session: Session, name: str) -> None:
-    """Trigger a webhook's deploy without a push."""
+@webhook_command.subcommand(
+    "run",
+    argument("name"),
+    option("--yes", "-y", "is_sure", is_flag=True, help="Accept any harm that the deploy does."),
+    examples=["orca webhook run shop"],
+)
+async def _run(session: Session, name: str, is_sure: bool) -> None:
+    """Deploy the head of a webhook's branch now, even if it was deployed before."""
     from orca.model.ids import WebhookId
 
     async with session.client() as client:
-        reply = await client.about_webhooks.run(WebhookId(name))
-    session.console.result(reply, f"triggered {name}; it deploys the branch unless that is running (see `orca events`)")
+        reply = await client.about_webhooks.run(WebhookId(name), accepts_harm=is_sure)
+    session.console.result(reply, f"triggered {name}; see `orca events` for the outcome")
 
 
 @webhook_command.subcommand("enable", argument("name"), examples=["orca webhook enable shop"])
@@ -170,7 +175,7 @@ def _show(reply: "WebhooksReply", console: "Console") -> None:
         if one.is_disabled:
             console.note(f"{one.id} is disabled because {one.created_by} lost access; see `orca webhook enable`")
         if one.fetch_error:
-            console.note(clean(f"{one.id}: cannot read {one.branch}: {one.fetch_error}"), "red")
+            console.note(clean(f"{one.id}: cannot deploy {one.branch} yet, and keeps trying: {one.fetch_error}"), "red")
         if one.error:
             console.note(clean(f"{one.id}: failed to deploy {one.head[:12]}: {one.error}"), "red")
         for warning in one.warnings:

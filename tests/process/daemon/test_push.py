@@ -244,7 +244,7 @@ def test_shallow_clone_can_be_pushed(node: Node, repository: Repository, tmp_pat
     assert response(node) == "module"
 
 
-def test_push_deploys_a_directory_and_warns_of_submodules_and_lfs_files(node, repository, tmp_path):
+def test_push_deploys_a_directory_unless_it_needs_submodules_or_lfs_files(node, repository, tmp_path):
     theme = Repository(tmp_path / "theme")
     theme.commit({})
     repository.add_submodule("theme", "../theme", theme)
@@ -257,6 +257,26 @@ def test_push_deploys_a_directory_and_warns_of_submodules_and_lfs_files(node, re
     assert "only pointers: app/logo.png" in output
     assert response(node) == "second"
     assert "has no directory 'outside'" in repository.push(node, "--push-option=directory=outside").rejected()
+
+    needs = {
+        "the Git LFS file app/logo.png": "image: web, volumes: ['./logo.png:/logo.png:ro']",
+        "the submodule theme": "build: {context: .., dockerfile_inline: FROM scratch}",
+    }
+    repository.git("rm", "app/service.toml", "outside")
+    for name, settings in needs.items():
+        repository.commit({"app/compose.yaml": f"services: {{web: {{{settings}}}}}", ".dockerignore": "app"})
+        assert f"the deploy needs {name}" in repository.push(node, "--push-option=directory=app").rejected()
+    assert response(node) == "second"
+
+
+def test_push_that_does_harm_needs_its_option(node, repository):
+    repository.commit({"service.toml": f'{SERVICE}domain = "one.test"\n'})
+    repository.push(node, "--push-option=yes").good()
+    repository.commit({"service.toml": f'{SERVICE}domain = "two.test"\n'})
+    assert "push with `-o yes`" in repository.push(node).rejected()
+    assert node.through_proxy("/hello", host="one.test").status == 200
+    repository.commit({"service.toml": SERVICE})
+    repository.push(node).good()
 
 
 def test_git_remote_helper_connects_to_the_same_node_as_the_cli(

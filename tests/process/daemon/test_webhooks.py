@@ -91,9 +91,7 @@ def outcome_of(node: Node, action) -> str:
     return message
 
 
-def test_signed_webhook_deploys_the_head_unless_it_is_running(
-    hook: Hook, repository: Repository, host: GitHost
-) -> None:
+def test_only_a_change_of_the_projects_files_undoes_a_rollback(hook: Hook, repository: Repository) -> None:
     node = hook.node
     commit = repository.commit({"hello.wat": HELLO_WAT.replace("nmodule", "nsecond")})
     assert commit[:12] in outcome_of(node, hook.call)
@@ -101,27 +99,49 @@ def test_signed_webhook_deploys_the_head_unless_it_is_running(
     assert commit[:12] in node.cli("webhook").good().out
     assert "webhook:shop" in node.cli("audit").good().out
 
-    def call_and_wait(ref):
-        fetched = host.fetched
-        assert hook.call(ref).status == 202
-        until(lambda: host.fetched > fetched, "the node reads the branch")
-
-    # A node handles the calls of one webhook in turn, so each one has ended when the next reads the branch.
-    too_large = "refs/heads/" + "x" * KEPT_BYTES_MAX
-    before = len(events(node, "webhook.deployed"))
-    call_and_wait("refs/heads/main")
-    call_and_wait(too_large)
     node.cli("rollback", "shop/hello").good()
-    call_and_wait(too_large)
-    call_and_wait(too_large)
+    assert hook.call().status == 202
+    assert hook.call("refs/heads/" + "x" * KEPT_BYTES_MAX).status == 202
+    unrelated = repository.commit({"README.md": "notes", "docs/hello.wat": BROKEN_WAT})
+    assert hook.call().status == 202
+    until(lambda: unrelated[:12] in node.cli("webhook").good().out, "the node has looked at the commit")
     assert response(node) == "module"
-    outcome_of(node, hook.call)
-    assert response(node) == "second"
 
-    node.cli("deploy", "--project", "shop", node.file("service.toml", SERVICE)).good()
-    outcome_of(node, hook.call)
+    outcome_of(node, lambda: node.cli("webhook", "run", "shop").good())
     assert response(node) == "second"
-    assert len(events(node, "webhook.deployed")) == before + 2
+    node.cli("rollback", "shop/hello").good()
+    repository.commit({"hello.wat": HELLO_WAT.replace("nmodule", "nthird!")})
+    outcome_of(node, hook.call)
+    assert response(node) == "third!"
+
+
+def test_commit_that_met_an_obstacle_is_tried_again_and_the_alert_names_it(hook, repository, host):
+    node = hook.node
+    repository.commit({"hello.wat": HELLO_WAT.replace("nmodule", "nsecond")})
+    host.password = "rotated"
+    assert "and will try again" in outcome_of(node, hook.call)
+    assert "orca secrets set shop/git" in node.cli("webhook").good().err
+    assert "the git host rejected the credentials" in node.cli("alerts").good().out
+
+    node.cli("lock", "acquire", "shop").good()
+    host.password = "s3cret"
+    until(lambda: "in the way" in events(node, "webhook.failed")[-1], "the lock is named")
+    node.cli("lock", "release", "shop").good()
+    until(lambda: response(node) == "second", "the commit is deployed without another call")
+    until(lambda: node.cli("webhook").good().err == "", "the error is gone")
+
+
+def test_commit_that_does_harm_waits_for_a_run_with_consent(hook, repository):
+    node = hook.node
+    repository.commit({"service.toml": SERVICE.replace(DOMAIN, "moved.localhost")})
+    failure = outcome_of(node, hook.call)
+    assert f"stops serving {DOMAIN}" in failure
+    assert "run `orca webhook run shop --yes`" in failure
+    assert "failed to deploy" in outcome_of(node, lambda: node.cli("webhook", "run", "shop").good())
+    assert response(node) == "module"
+
+    assert "deployed main" in outcome_of(node, lambda: node.cli("webhook", "run", "shop", "--yes").good())
+    assert node.through_proxy("/hello", host="moved.localhost").status == 200
 
 
 def test_reset_to_the_last_good_commit_deploys_it(hook: Hook, repository: Repository) -> None:

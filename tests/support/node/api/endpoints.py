@@ -131,7 +131,7 @@ def service_endpoints(fake, registries, firing):
         FollowedImageEndpoints(None, fake.admitted.proposer, fake),
         QuotaEndpoints(fake.quotas),
         GitPushEndpoints(fake.pushes),
-        WebhookEndpoints(fake.webhooks, lambda _: None, fake.secrets, fake, fake),
+        WebhookEndpoints(fake.webhooks, lambda *_: None, fake.secrets, fake, fake),
     )
 
 
