@@ -56,7 +56,7 @@ class Takeover(Record, frozen=True, kw_only=True):
 
 
 class Deletion(Record, frozen=True, kw_only=True):
-    """Volumes of the pool were removed, the last at `recorded_at_ms`. Since schema 5.
+    """Volumes were removed or have left the pool, the last at `recorded_at_ms`. Since schema 5.
 
     The snapshot of `at_ms`, on the owner's clock, has them all. It is kept until `until_ms`.
     """
@@ -85,6 +85,7 @@ class FailoverGroup(Record, frozen=True, kw_only=True):
     witness, `alone_since_ms` is when the owner began to confirm writes that are still on no other node.
 
     Since schema 7, the group of a removed project `is_emptying` while all of its volumes are to leave the pool.
+    Since schema 8, `settings` keep the earlier limits of the history until `less_history_at_ms`.
     """
 
     id: str
@@ -117,6 +118,7 @@ class FailoverGroup(Record, frozen=True, kw_only=True):
     is_on_trial: bool = False
     alone_since_ms: WallMs | None = None
     is_emptying: bool = False
+    less_history_at_ms: WallMs | None = None
 
     @property
     def volume_ids(self) -> frozenset[str]:

@@ -53,4 +53,5 @@ class SchemaGate:
 
     REMEMBERED_INPUTS: Final = 8  # a project's variables may be larger, and a deploy that changes no service pins them
 
+    HISTORY_AFTER_DEPLOYS: Final = 8  # snapshots outlast a deploy that ends or shortens the history
     SENT_FILES: Final = 8  # every node updates the tracked files that a revision names

@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from consensus.failover.kept_history import toward_settings
 from consensus.failover.ownership import (
     Evidence,
     advance,
@@ -39,6 +40,7 @@ from consensus.state.commands import CommitPlan
 from consensus.state.failover_records import FailoverGroup, FailoverPhase, VolumeChange
 from consensus.state.restore_records import ProjectRestore
 from consensus.state.returning_volumes import earlier_specs, may_return_to_pool, returning_volume
+from consensus.state.schema_gates import SchemaGate
 from consensus.state.transfer_queries import barred_nodes
 from consensus.state.update_queries import is_shut
 from consensus.state.volume_groups import allocations_using
@@ -76,7 +78,7 @@ def plan_failover(situation: SchedulingContext, ids: IdSource, only: Collection[
             after = _step(situation, project, before, evidence, ids)
             health = OwnerHealth(situation, project, before, evidence.reports)
             wakes += [wake_at_ms(before, now_ms), health.lost_at_ms(), health.trial_ends_at_ms()]
-            wakes.append(None if before.deletion is None else before.deletion.until_ms)
+            wakes += [before.less_history_at_ms, None if before.deletion is None else before.deletion.until_ms]
             if before.deletion is not None and situation.observed.clock_jump_ms:
                 wakes.append(WallMs(now_ms + 60_000))  # nothing announces the end of the doubt
             wakes += [at_ms for _, at_ms in rebuild_times(situation, before, evidence.reports)]
@@ -174,11 +176,22 @@ def _step(
     # Otherwise the next plain removal of the project would take its volumes out of the pool too.
     if group.is_emptying and (project.specs or not group.claimed_ids):
         return replace(group, is_emptying=False)
-    if project.settings is not None and project.settings != group.settings:
-        return with_settings(group, project.settings)
+    if project.settings is not None and (changed := _with_settings(situation, group, project.settings)) != group:
+        return changed
     if (judged := OwnerHealth(situation, project, group, evidence.reports).with_stall()) != group:
         return judged
     return _step_ownership(situation, project, group, evidence, ids)
+
+
+def _with_settings(situation: SchedulingContext, group: FailoverGroup, settings: FailoverSpec) -> FailoverGroup:
+    if situation.state.schema < SchemaGate.HISTORY_AFTER_DEPLOYS:
+        return group if settings == group.settings else with_settings(group, settings)
+    return toward_settings(group, settings, _earliest_ms(situation))
+
+
+def _earliest_ms(situation: SchedulingContext) -> WallMs:
+    """Return the time without a recent jump ahead. Snapshots expire by that."""
+    return WallMs(situation.now_ms - max(0, situation.observed.clock_jump_ms))
 
 
 def _step_ownership(
@@ -223,8 +236,7 @@ def _keeps_history(situation: SchedulingContext, group: FailoverGroup) -> bool:
     if group.deletion is None:
         return False
     is_restoring = running_restore(situation.state, group.project) is not None
-    earliest_ms = WallMs(situation.now_ms - max(0, situation.observed.clock_jump_ms))
-    return is_restoring or group.recent_deletion(earliest_ms) is not None
+    return is_restoring or group.recent_deletion(_earliest_ms(situation)) is not None
 
 
 def _begin_return(

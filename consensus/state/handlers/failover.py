@@ -16,9 +16,11 @@ from consensus.state.handlers.results_and_validation import (
 from consensus.state.handlers.volume_cleanup import PATH_MAX, check_transfer_id
 from consensus.state.handlers.volumes import hand_over
 from consensus.state.releases import services_of
+from consensus.state.schema_gates import SchemaGate
 from consensus.state.transfer_records import Cleanup, LeftoverRecord
 from consensus.state.volume_records import VolumeLocation, VolumeRecord
 from orca.model.ids import ProjectName, StateRevision
+from orca.model.restore import UNDO_MS
 from orca.model.units import WallMs
 
 
@@ -81,6 +83,8 @@ def put_failover_group(state: ClusterState, group: FailoverGroup, at_ms: WallMs)
         # The host paths of a removed project leave the pool. Without this, their history would end with the group.
         until_ms = WallMs(at_ms + int(group.settings.history.keep_s * 1000))
         group = replace(group, deletion=Deletion(at_ms=at_ms, recorded_at_ms=at_ms, until_ms=until_ms))
+    elif before.volume_ids - group.volume_ids and (expiry_ms := _snapshot_expiry(state, group, at_ms)):
+        group = replace(group, deletion=Deletion(at_ms=at_ms, recorded_at_ms=at_ms, until_ms=expiry_ms))
     state.failover[group.project] = group
     added = [volume for volume in group.volumes if volume.id not in before.volume_ids]
     for volume in added:
@@ -92,6 +96,22 @@ def put_failover_group(state: ClusterState, group: FailoverGroup, at_ms: WallMs)
     recorded = {name: fingerprint for name, fingerprint in fingerprints.items() if name in state.volumes}
     if recorded and group.owner in state.nodes:
         hand_over(state, recorded, before.owner, group.owner, at_ms)
+
+
+def _snapshot_expiry(state: ClusterState, group: FailoverGroup, now_ms: WallMs) -> WallMs | None:
+    """Return when the last snapshot of volumes that a deploy takes out of the pool expires; None if none is kept."""
+    project = group.project
+    if state.schema < SchemaGate.HISTORY_AFTER_DEPLOYS or project in state.project_copies:
+        return None
+    if not services_of(state, project):
+        return None
+
+    # The snapshots from before a deploy or a restore are kept for longer than the others.
+    restore = state.restores.get(project)
+    expiries = [] if restore is None else [data.until_ms for data in restore.replaced]
+    if group.keeps_history:
+        expiries.append(WallMs(now_ms + max(UNDO_MS, int(group.settings.history.keep_s * 1000))))
+    return max((expiry for expiry in expiries if expiry > now_ms), default=None)
 
 
 def _is_removed(state: ClusterState, project: ProjectName) -> bool:

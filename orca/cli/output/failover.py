@@ -31,7 +31,9 @@ def summary_line(view: FailoverView, now_ms: int) -> str:
     if view.restore and not view.services:  # a removed project has no service that could say so
         return clean(view.restore)
     if view.history_until_ms is not None and not (view.volumes or view.services):
-        return clean(f"{view.project}: no volumes; their history is kept until {format_time(view.history_until_ms)}")
+        return clean(
+            f"{view.project}: no volumes in its pool; their history is kept until {format_time(view.history_until_ms)}"
+        )
     if view.is_history_only:
         return "; ".join((_history_line(view), *_snapshot_notes(view)))
     if view.state is FailoverState.UNNEEDED:

@@ -173,7 +173,7 @@ def test_poll_deploys_a_directory_with_submodules_and_lfs_files(hook, repository
     assert fetch(node.ingress, "POST", "/.well-known/orca/poll", headers={"host": "other.localhost"}).status == 404
 
     repository.git("rm", "apps/shop/service.toml")
-    compose = "services:\n  hello: {x-orca: {module: lib/hello.wat}, environment: [A=$UNSET]}\n"
+    compose = "services:\n  hello: {x-orca: {module: lib/hello.wat, path: /}, environment: [A=$UNSET]}\n"
     message = outcome_of(node, lambda: repository.commit({"apps/shop/compose.yaml": compose}))
     assert "poll: deployed" in message
     assert "UNSET" in message.partition("; warning: ")[2]

@@ -43,11 +43,14 @@ def test_project_is_not_called_protected_until_it_is():
     assert set(states) == {FailoverState.PREPARING, FailoverState.PROTECTED}
 
 
-def test_turning_it_off_ends_with_no_view():
+def test_turning_it_off_ends_with_no_view_once_the_history_has_expired():
     world = FailoverWorld.running()
     world.put(app(failover=None))
     world.plan_once()
     assert (world.view().state, world.view().change) == (FailoverState.ENDING, "copying shop/data out of the pool on a")
+    world.run()
+    assert (world.view().state, world.view().concerns) == (FailoverState.UNNEEDED, ())
+    world.at_ms = world.view().history_until_ms
     world.run()
     assert failover_views(world.situation()) == ()
 
@@ -113,7 +116,7 @@ def test_switchover_that_was_called_off_does_not_delay_turning_failover_off():
     world = world_with_a_called_off_switchover()
     world.put(app(failover=None))
     world.run(10)
-    assert failover_views(world.situation()) == ()
+    assert world.view().volumes == ()
 
 
 def test_failed_change_is_shown():

@@ -127,19 +127,33 @@ def test_owner_that_is_alone_serves_after_a_reboot_without_an_election():
         assert not replace(record, group=changed).may_serve("another mount")
 
 
-@pytest.mark.parametrize(
-    ("before", "after", "warned"),
-    [
-        (HISTORY, None, ["snapshots are deleted"]),
-        (HISTORY, FailoverSpec(), ["Orca keeps what an app has written to its volumes"]),
-        (FailoverSpec(), HISTORY, ["lose their standbys"]),
-        (FailoverSpec(), FailoverSpec(history=HistorySpec(keep_s=0)), ["snapshots are deleted"]),
-        (FailoverSpec(), None, ["lose their standbys", "snapshots are deleted"]),
-    ],
-)
-def test_plan_warns_about_what_is_given_up(before, after, warned):
-    warnings = protection_warnings(FailoverWorld.running(app(failover=before)).state, [app(failover=after)])
-    assert all(words in warning for words, warning in zip(warned, warnings, strict=True))
+def test_plan_says_what_failover_does_not_cover_when_it_is_turned_on():
+    (warning,) = protection_warnings(FailoverWorld.running(app(failover=HISTORY)).state, [app()])
+    assert "Orca keeps what an app has written to its volumes" in warning
+
+
+@pytest.mark.parametrize("less", [HistorySpec(keep_s=0), HistorySpec(keep_s=60), HistorySpec(keep_s=7200)])
+def test_smaller_limits_apply_only_once_the_present_snapshots_have_expired(less):
+    generous = HistorySpec(keep_s=7200, bytes_max=2**33)
+    world = FailoverWorld.running(app(failover=FailoverSpec(history=generous)))
+    world.put(app(failover=FailoverSpec(standbys=1, history=less)))
+    world.run()
+    assert world.group.settings == FailoverSpec(standbys=1, history=generous)
+
+    world.at_ms += 7_000_000
+    world.run(0)
+    assert world.group.settings.history == generous
+    world.at_ms += 200_000
+    world.run(0)
+    assert (world.group.settings.history, world.group.less_history_at_ms) == (less, None)
+
+
+def test_slip_that_is_corrected_leaves_no_deadline_behind():
+    world = FailoverWorld.running()
+    for setting in (FailoverSpec(history=HistorySpec(keep_s=60)), FailoverSpec(history=HistorySpec(keep_s=1e6))):
+        world.put(app(failover=setting))
+        world.run()
+    assert (world.group.settings, world.group.less_history_at_ms) == (setting, None)
 
 
 async def test_it_does_not_move_away_from_the_data_that_a_restore_has_replaced():

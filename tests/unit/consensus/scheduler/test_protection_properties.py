@@ -48,7 +48,7 @@ def random_world(rng, has_witness):
     """Return a cluster in which every service of the project `shop` runs."""
     while True:
         nodes = [random_node(rng, name) for name in "abcde"[: rng.choice([2, 3, 3, 3, 4, 5])]]
-        world = FailoverWorld.empty(nodes, SCHEMA if has_witness else 5)
+        world = FailoverWorld.empty(nodes, SCHEMA)
         elect(world, rng.sample(nodes, 3 if len(nodes) > 2 and rng.random() < 0.85 else 1))
         if rng.random() < 0.3:
             world.order(CordonNode, node=rng.choice(nodes).id)

@@ -12,6 +12,7 @@ from consensus.state import snapshot as snapshots
 from consensus.state.apply import apply
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import AdmitNode, PutServices, SpecEntry, decode_command, encode_command
+from consensus.state.commands.base import SCHEMA
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
 from orca.errors import InvalidRequestError, PeerProtocolError, StoreCorruptError, StoreFullError
 from orca.model.ids import LogIndex, NodeId, RequestId
@@ -112,8 +113,8 @@ def test_snapshot_of_a_newer_format_or_schema_is_reported_and_kept() -> None:
     snapshot[len(MAGIC)] = 9
     with pytest.raises(StoreCorruptError, match=r"format 9.*update this node"):
         decode_snapshot(bytes(snapshot))
-    with pytest.raises(StoreCorruptError, match=r"schema 8.*update this node.*intact"):
-        decode_snapshot(framed(packed(values(schema=8)), schema=8))
+    with pytest.raises(StoreCorruptError, match=rf"schema {SCHEMA + 1}.*update this node.*intact"):
+        decode_snapshot(framed(packed(values(schema=SCHEMA + 1)), schema=SCHEMA + 1))
 
 
 def test_prerelease_snapshot_is_rejected_and_not_treated_as_empty() -> None:

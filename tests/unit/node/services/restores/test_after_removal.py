@@ -1,6 +1,7 @@
 """The history of a removed project lasts until it expires, and a restore brings the project back from it."""
 
 import pytest
+from msgspec.structs import replace
 
 from consensus.state.commands.restores import ForgetReplacedData
 from consensus.state.commands.services_and_plans import RemoveServices
@@ -9,6 +10,7 @@ from node.app_data.restores.repository_driver import next_work
 from orca.cli.output.failover import summary_line
 from orca.errors import NotFoundError
 from orca.model.allocation import Phase
+from orca.model.restore import RestorePhase, SourceKind
 from tests.support.consensus.scheduler.failover_world import app
 from tests.support.node.restores import RestoreWorld
 from tests.unit.node.services.restores.test_restores import OLD, deploy, web
@@ -101,3 +103,19 @@ async def test_a_time_after_the_removal_is_told_the_time_before_it():
     with pytest.raises(NotFoundError) as raised:
         await world.plan_restore(at_ms=world.at_ms)
     assert "volumes were deleted before then; `--at " in raised.value.hint
+
+
+@pytest.mark.parametrize("others", [(), (app("db", "db"),)], ids=["whole project", "one service"])
+async def test_snapshots_stay_restorable_after_a_deploy_has_taken_their_volume_out_of_the_pool(others):
+    world = RestoreWorld.running(web("1"), *others)
+    before_ms, group = world.at_ms, world.group.id
+    deploy(world, replace(web("2"), failover=None))
+    assert "shop/data" not in world.group.volume_ids
+    assert world.view().history_until_ms >= before_ms + 7 * DAY_MS
+
+    plan = await world.plan_restore(at_ms=before_ms)
+    assert {(source.kind, source.group) for source in plan.sources} == {(SourceKind.SNAPSHOT, group)}
+    await world.complete(at_ms=before_ms, keeps_release=True)
+    world.run()
+    assert world.restore.phase is RestorePhase.DONE
+    assert "shop/data" not in world.group.volume_ids, "the files still say so"
