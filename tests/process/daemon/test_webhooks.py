@@ -173,12 +173,13 @@ def test_poll_deploys_a_directory_with_submodules_and_lfs_files(hook, repository
     assert fetch(node.ingress, "POST", "/.well-known/orca/poll", headers={"host": "other.localhost"}).status == 404
 
     repository.git("rm", "apps/shop/service.toml")
-    compose = "services:\n  hello: {x-orca: {module: lib/hello.wat, path: /}, environment: [A=$UNSET]}\n"
+    compose = "services:\n  other: {x-orca: {module: lib/hello.wat}, environment: [A=$UNSET]}\n"
     message = outcome_of(node, lambda: repository.commit({"apps/shop/compose.yaml": compose}))
     assert "poll: deployed" in message
     assert "UNSET" in message.partition("; warning: ")[2]
     assert "UNSET" in node.cli("webhook").good().err.partition("poll: warning: ")[2]
     node.cli("webhook", "rm", "poll").good()
+    node.cli("rm", "--yes", "shop/other").good()
 
 
 def test_unsigned_webhook_does_nothing(hook: Hook, host: GitHost) -> None:

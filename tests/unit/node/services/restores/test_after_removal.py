@@ -3,6 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
+from consensus.state.commands import ConfirmVolume
 from consensus.state.commands.restores import ForgetReplacedData
 from consensus.state.commands.services_and_plans import RemoveServices
 from node.app_data.history.snapshot_restore import pool_work
@@ -112,9 +113,12 @@ async def test_snapshots_stay_restorable_after_a_deploy_has_taken_their_volume_o
     deploy(world, replace(web("2"), failover=None))
     assert "shop/data" not in world.group.volume_ids
     assert world.view().history_until_ms >= before_ms + 7 * DAY_MS
+    world.apply(ConfirmVolume(at_ms=world.at_ms, volume="shop/data", node=world.group.owner, fingerprint="inode=2"))
 
-    plan = await world.plan_restore(at_ms=before_ms)
-    assert {(source.kind, source.group) for source in plan.sources} == {(SourceKind.SNAPSHOT, group)}
+    sources = (await world.plan_restore(at_ms=before_ms)).sources
+    assert ("shop/data", SourceKind.SNAPSHOT, group) in {
+        (source.volume, source.kind, source.group) for source in sources
+    }
     await world.complete(at_ms=before_ms, keeps_release=True)
     world.run()
     assert world.restore.phase is RestorePhase.DONE
