@@ -1,8 +1,11 @@
 """A rolling upgrade from the last release, with a power cut halfway, while clients write to protected apps.
 
 Isso has `failover` and a history, and Postgres has two standbys. The last release creates all of that, a Redis at a
-held port, and a user's session and webhook. The long run repeats the upgrade from 0.4.0, which has no gate and knows
-its users only by name. The nightly run adds 0.3.0, which has no journals, held ports or single sign-on.
+held port, and a user's session and webhook.
+
+Older releases create the same, and then stop all their daemons for the upgrade. The long run has 0.5.0, which stores no
+variables. The nightly run adds 0.4.0, which has no gate and knows its users only by name, and 0.3.0, which has no
+journals, held ports or single sign-on.
 """
 
 import contextlib
@@ -23,7 +26,14 @@ from tests.support.apps.writers import Redis
 from tests.support.hosts.cluster import running_cluster, wait_for
 from tests.support.hosts.engines import current_docker
 from tests.support.hosts.network import entered
-from tests.support.hosts.releases import LAST_RELEASE, RELEASE_0_3, RELEASE_0_4, export_commit, working_tree
+from tests.support.hosts.releases import (
+    LAST_RELEASE,
+    RELEASE_0_3,
+    RELEASE_0_4,
+    RELEASE_0_5,
+    export_commit,
+    working_tree,
+)
 from tests.support.hosts.replicated_postgres import SERVICE, Ledger
 from tests.support.images import WEB_IMAGE
 from tests.support.oidc.provider import (
@@ -37,10 +47,14 @@ from tests.support.oidc.provider import (
 pytestmark = [pytest.mark.steps, pytest.mark.medium]
 # pytest groups tests by the position of their parameter. If a release had another position in one of these lists, its
 # steps would run out of order, and on a second cluster.
-RELEASES_SINCE_0_4 = [LAST_RELEASE, pytest.param(RELEASE_0_4, marks=pytest.mark.nightly)]
+RELEASES_SINCE_0_4 = [
+    LAST_RELEASE,
+    pytest.param(RELEASE_0_5, marks=pytest.mark.long),
+    pytest.param(RELEASE_0_4, marks=pytest.mark.nightly),
+]
 RELEASES = [*RELEASES_SINCE_0_4, pytest.param(RELEASE_0_3, marks=pytest.mark.nightly)]
 only_since_0_4 = pytest.mark.parametrize("commit", RELEASES_SINCE_0_4, indirect=True)
-SWITCHOVERS_MAX = 3
+only_rolling = pytest.mark.parametrize("commit", [LAST_RELEASE], indirect=True)
 STORE = """services:
   store: { image: "redis:7", restart: always, ports: ["6379:6379"] }
 """
@@ -181,18 +195,35 @@ def upgrade(cluster, host, comments, ledger):
     ledger.settle()
 
 
-def move_primary(cluster, ledger, host):
-    """Switch over. A leader of an earlier release calls that off if a standby needs 5 seconds, as on a busy machine."""
-    before = ledger.view()
-    for attempt in range(1, SWITCHOVERS_MAX + 1):
-        result = cluster.live[0].orca("switchover", SERVICE, "--to", host.name)
-        after = ledger.view()
-        is_called_off = after["primary"] == before["primary"] and after["epoch"] == before["epoch"] + attempt
-        if not is_called_off:
-            break
-        ledger.settle()
-        ledger.check()
-    result.good()
+def upgrade_one_at_a_time(cluster, comments, ledger):
+    # The owner goes first, so that it takes writes with an upgraded standby while a node can still go back.
+    owner = wait_for_protection(comments)
+    for host in (owner, *cluster.others(owner)):
+        if not runs_working_tree(host):
+            upgrade(cluster, host, comments, ledger)
+
+
+def upgrade_all_at_once(cluster, comments, ledger):
+    """Stop every daemon under writes, and assert that the upgrade disturbs no container, owner or primary."""
+    owner, primary = wait_for_protection(comments), ledger.settle()
+    containers = cluster.container_starts()
+
+    with comments.visitors:
+        comments.visitors.wait_for_writes()
+        cluster.stop_daemons()
+        for host in cluster.hosts:
+            host.install(working_tree())
+        for host in cluster.hosts:
+            host.spawn("up")
+        cluster.wait_for_members()
+        comments.visitors.wait_for_writes()
+    comments.check_stored()
+    ledger.check()
+
+    assert all(map(runs_working_tree, cluster.hosts))
+    assert wait_for_protection(comments) is owner
+    assert ledger.settle() is primary
+    assert cluster.container_starts() == containers
 
 
 @pytest.mark.usefixtures("before_deploy")
@@ -222,16 +253,18 @@ def test_last_release_deploys_a_project_with_an_env_file_and_a_directory(cluster
     cluster.orca("stop", "notes/web")
 
 
+@only_rolling
 @pytest.mark.usefixtures("writes_to_held_port")
 def test_upgrade_of_a_standby_replaces_no_container(cluster, comments, ledger):
     upgrade(cluster, cluster.others(wait_for_protection(comments))[0], comments, ledger)
 
 
+@only_rolling
 @pytest.mark.usefixtures("writes_to_held_port")
 def test_power_cut_of_the_owner_among_both_releases_loses_no_acknowledged_write(cluster, comments, ledger, neighbour):
     owner = wait_for_protection(comments)
     if ledger.settle() is not owner:
-        move_primary(cluster, ledger, owner)
+        cluster.live[0].orca("switchover", SERVICE, "--to", owner.name).good()
     assert ledger.settle() is owner
     ledger.check()
 
@@ -252,14 +285,11 @@ def test_power_cut_of_the_owner_among_both_releases_loses_no_acknowledged_write(
 
 
 @pytest.mark.usefixtures("writes_to_held_port")
-def test_upgrade_of_the_other_nodes_replaces_no_container(commit, cluster, comments, ledger):
-    # The owner goes first, so that it takes writes with an upgraded standby while a node can still go back.
-    owner = wait_for_protection(comments)
-    for host in (owner, *cluster.others(owner)):
-        if not runs_working_tree(host):
-            if commit == RELEASE_0_3:
-                assert not any(map(has_journal, cluster.hosts)), "that release would not replay it"
-            upgrade(cluster, host, comments, ledger)
+def test_upgrade_of_the_remaining_nodes_loses_no_acknowledged_write(commit, cluster, comments, ledger):
+    if commit == LAST_RELEASE:
+        upgrade_one_at_a_time(cluster, comments, ledger)
+    else:
+        upgrade_all_at_once(cluster, comments, ledger)
     cluster.workstation.install(working_tree())
 
     with comments.visitors:
@@ -290,14 +320,15 @@ def test_unchanged_deploy_after_the_upgrade_replaces_no_container(cluster, comme
     assert cluster.container_starts() == containers
 
 
-def test_push_waits_for_the_variables_of_the_last_release_and_finds_its_directory(cluster):
+def test_push_finds_the_directory_and_uses_the_stored_variables_or_waits_for_them(commit, cluster):
     laptop = cluster.workstation
     push = ("git", "-C", "notes", "push", "orca::notes", "main")
     cluster.orca("start", "notes/web")
     containers = cluster.container_starts()
 
-    assert "has not stored: KEY; nothing was changed" in laptop.run(*push).err
-    cluster.orca("deploy", "notes")
+    if commit != LAST_RELEASE:
+        assert "has not stored: KEY; nothing was changed" in laptop.run(*push).err
+        cluster.orca("deploy", "notes")
     laptop.run(*push).good()
 
     assert cluster.container_starts() == containers

@@ -8,7 +8,7 @@ import pytest
 
 from tests.support.hosts.cluster import powered_off_cluster, wait_for
 from tests.support.hosts.engines import current_docker
-from tests.support.hosts.releases import LAST_RELEASE, export_commit, working_tree
+from tests.support.hosts.releases import RELEASE_0_5, export_commit, working_tree
 from tests.support.images import WEB_IMAGE
 
 pytestmark = [pytest.mark.steps, pytest.mark.compose]
@@ -235,7 +235,7 @@ def test_engine_that_cannot_see_shipped_files_is_an_error(cluster, host, monkeyp
 
 @pytest.mark.parametrize("restart", ["reload", "reboot"])
 def test_node_of_the_last_release_keeps_its_ports(cluster, host, restart):
-    start_afresh(cluster, export_commit(LAST_RELEASE))
+    start_afresh(cluster, export_commit(RELEASE_0_5))
     compose_up(cluster)
     cluster.form()
     if restart == "reboot":

@@ -1,6 +1,7 @@
 """Hosts as one Orca cluster, the operator's workstation, and a network namespace for clients and the registry."""
 
 import contextlib
+import signal
 import socket
 from dataclasses import dataclass
 
@@ -118,6 +119,13 @@ class Cluster:
             host.wait_engine()
             host.spawn("up")
         self.wait_for_members()
+
+    def stop_daemons(self):
+        """Stop the daemons of all live hosts at once, so that none takes another for failed."""
+        for host in self.live:
+            host.send(signal.SIGTERM)
+        for host in self.live:
+            assert host.process.wait(WAIT_S) == 0, host.log[-4000:]
 
     def wait_for_members(self):
         """Wait until every live host sees exactly the live hosts, one of them as leader, and enough voters."""

@@ -12,8 +12,9 @@ from tests.support.paths import CACHE, ROOT
 PACKAGES = ("orca", "gossip", "consensus", "node")
 RELEASE_0_3 = "bb33d613"
 RELEASE_0_4 = "f464901e"
-LAST_RELEASE = "310a42d9"
-"""The commit of 0.5.0."""
+RELEASE_0_5 = "310a42d9"
+LAST_RELEASE = "f8890117"
+"""The commit of 0.6.0."""
 
 
 @functools.cache
