@@ -38,8 +38,10 @@ from orca.errors import (
     NotFoundError,
     OrcaError,
 )
+from orca.model.allocation import DesiredStatus
 from orca.model.core_api_view import Observation
-from orca.model.ids import NodeId, RequestId, TokenId, display_name
+from orca.model.ids import NodeId, RequestId, ServiceId, TokenId, display_name
+from orca.model.image_pin import image_of
 from orca.model.join_token import JoinToken, encode_random, short_fingerprint
 from orca.model.roles_and_ca_states import Author
 from orca.model.token_and_ca_view import (
@@ -223,8 +225,11 @@ class PkiService:
         if not is_forced and unfinished_replicas(state, node):
             return notes  # the removal will be rejected
 
-        users = {one for found in volumes.values() for one in found if not state.services[one].spec.is_global}
-        for service in sorted(users):
+        users = {one for found in volumes.values() for one in found}
+        if state.schema < SchemaGate.STORAGE:
+            # That state does not record the `VOLUME` of an image, and no other node has a container that shows it.
+            users |= _containers_only_on(state, node)
+        for service in sorted(one for one in users if not state.services[one].spec.is_global):
             name = display_name(service)
             if state.schema >= SchemaGate.STORAGE:
                 notes.append(f"{name} waits for its data; `orca status {name}` names the command that brings it back")
@@ -239,7 +244,7 @@ class PkiService:
                     service=service,
                 )
             )
-            notes.append(f"{name} was stopped; `orca start {name}` starts it without that data")
+            notes.append(f"{name} was stopped; `orca start {name}` starts it without any data that it had there")
         return notes
 
     def find_node(self, name: str) -> NodeRecord:
@@ -396,3 +401,11 @@ class PkiService:
 
     async def _propose(self, command: Command) -> None:
         raise_if_rejected(await self._replica.propose(command))
+
+
+def _containers_only_on(state: ClusterState, node: NodeId) -> set[ServiceId]:
+    """Return the services that run an image on `node`, and have no replica elsewhere."""
+    running = [one for one in state.allocations.values() if one.desired is DesiredStatus.RUNNING]
+    here = {one.service for one in running if one.node == node and image_of(state.spec_of(one))}
+    elsewhere = {one.service for one in running if one.node != node}
+    return here - elsewhere
