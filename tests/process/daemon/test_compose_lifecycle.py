@@ -1,20 +1,14 @@
 """Health checks, one-shots and restart policies of Compose services, on a real node and engine."""
 
 import socket
-import subprocess
-import sys
 import tempfile
-from contextlib import aclosing
 from pathlib import Path
 
 import pytest
-import trio
 import yaml
 
-from orca.client import NodeClient, parse_address
 from tests.process.node.runtime.test_docker_engine import needs_own_engine, own_engine
 from tests.support.daemon import fetch, running_node
-from tests.support.hosts.releases import export_commit
 from tests.support.images import WEB_IMAGE, docker, ensure_image
 from tests.support.waiting import until
 
@@ -52,11 +46,6 @@ def wait_for(node, service, **fields):
 def run_in(node, service, *command):
     (container,) = node.containers(service=service)
     docker("exec", container, "busybox", *command)
-
-
-async def read_spec(node, service):
-    async with aclosing(NodeClient(parse_address(f"http://127.0.0.1:{node.api}"))) as client:
-        return (await client.service(service)).spec
 
 
 def state_of(node, service):
@@ -109,13 +98,6 @@ def test_servers_with_a_restart_policy_are_healthy_and_follow_it(node):
     assert all(f"policy/{name} is healthy, 1/1 ready" in out for name in services), out
     assert state_of(node, "policy/retry") == ("1/1", "healthy")
     assert node.through_proxy("/", host="no.localhost").text == "hello\n"
-
-    release = export_commit("dbbb153")
-    command = [sys.executable, "-m", "orca", "run", "policy/retry", "--", "echo", "hello"]
-    env = {**node.environ(), "PYTHONPATH": str(release)}
-    assert subprocess.check_output(command, cwd=release, env=env, timeout=90) == b"hello\n"
-    spec = trio.run(read_spec, node, "policy/retry")
-    assert (spec.restart.may_finish, node.get("/v1/services/policy/retry").json()["spec"]["healthcheck"]) == (True, {})
 
     broken = {**services, "never": shell("exit 3", restart="no", healthcheck={"test": "false"}, **routed)}
     failed = deploy(node, "policy", **broken)

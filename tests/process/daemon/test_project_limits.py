@@ -13,7 +13,7 @@ import pytest
 from tests.process.daemon.repository import Repository
 from tests.support.commands import Finished
 from tests.support.daemon import running_node
-from tests.support.hosts.releases import export_commit
+from tests.support.hosts.releases import FIRST_RELEASE, RELEASE_0_1, export_commit
 from tests.support.http_client import fetch
 from tests.support.service_files import HELLO_WAT
 from tests.support.waiting import until
@@ -165,7 +165,7 @@ def released_cli(node, *args, stdin=b""):
     return Finished(args, done.returncode, done.stdout.decode(), done.stderr.decode())
 
 
-@pytest.mark.parametrize(("release", "source"), [("dbbb153", "backup"), ("44ad23f", "data directory")])
+@pytest.mark.parametrize(("release", "source"), [(FIRST_RELEASE, "backup"), (RELEASE_0_1, "data directory")])
 def test_own_secrets_of_a_release_are_moved(release, source, receiver, tmp_path):
     address, paths = receiver
     old = {"PYTHONSAFEPATH": "1", "PYTHONPATH": str(export_commit(release))}

@@ -10,6 +10,10 @@ from pathlib import Path
 from tests.support.paths import CACHE, ROOT
 
 PACKAGES = ("orca", "gossip", "consensus", "node")
+FIRST_RELEASE = "dbbb153"
+"""Reports 0.1.0 like the next one, but has state schema 1."""
+RELEASE_0_1 = "44ad23f"
+RELEASE_0_2 = "ca2448c6"
 RELEASE_0_3 = "bb33d613"
 RELEASE_0_4 = "f464901e"
 RELEASE_0_5 = "310a42d9"
