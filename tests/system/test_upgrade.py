@@ -1,7 +1,7 @@
-"""A rolling upgrade from the first release, which protects neither images nor data, with clients writing throughout.
+"""An all-stop upgrade from the first release, which protects neither images nor data, with clients writing throughout.
 
-The databases all run on the first host, without constraints: only their data can keep them there. This is the
-scenario on Docker 20.10.
+The databases all run on the first host, without constraints or cordons: only their data can keep them there, and that
+host starts last. A fourth host is lost for good during the upgrade. This is the scenario on Docker 20.10.
 """
 
 from collections import Counter
@@ -9,6 +9,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from tests.support.hosts.all_stop_upgrade import assert_containers_stay, start_upgraded, wait_for_upgrade
 from tests.support.hosts.cluster import running_cluster, wait_for
 from tests.support.hosts.databases import (
     DATABASES,
@@ -21,11 +22,10 @@ from tests.support.hosts.databases import (
     running_writers,
 )
 from tests.support.hosts.engines import old_docker
-from tests.support.hosts.releases import export_commit, working_tree
+from tests.support.hosts.releases import FIRST_RELEASE, export_commit
 from tests.support.hosts.writer import assert_stored
 
 pytestmark = pytest.mark.steps
-OLD_COMMIT = "dbbb153"
 WEB, NAMED = "storage/web", "storage/named"
 NGINX = {
     "image": "nginx:stable",
@@ -39,19 +39,26 @@ REDIS = {"image": "redis:7", "restart": "always"}
 ON_EVERY_HOST = {**REDIS, "tmpfs": "/data", "deploy": {"replicas": 3, "placement": {"max_replicas_per_node": 1}}}
 UNTOUCHED = {"untouched-declared": REDIS, "untouched-bind": {**REDIS, "volumes": ["./redis:/data"]}}
 """Never restarted or redeployed, so the upgrade alone must protect them."""
+LOST = {
+    "lost-declared": REDIS,
+    "lost-bind": {**REDIS, "volumes": ["./lost:/data"]},
+    "lost-named": {**REDIS, "volumes": ["lost-data:/data"]},
+}
+"""These run on the host that is lost."""
 
 
 @pytest.fixture(scope="module")
 def cluster():
     """That release cannot reach a node over SSH, so the commands run on the servers."""
-    release = export_commit(OLD_COMMIT)
-    with running_cluster([old_docker()] * 3, release=release, has_registry=True, has_workstation=False) as running:
+    release = export_commit(FIRST_RELEASE)
+    engines = [old_docker()] * 4
+    with running_cluster(engines, size=3, release=release, has_registry=True, has_workstation=False) as running:
         yield running
 
 
 @pytest.fixture(scope="module")
 def writers(cluster):
-    with running_writers(cluster, cluster.hosts[-1]) as running:
+    with running_writers(cluster, cluster.hosts[2]) as running:
         yield running
 
 
@@ -88,33 +95,12 @@ def check_events_are_listed_once(host):
     wait_for(has_merged_all, f"{host.name} lists the events of every node")
 
 
-def upgrade(cluster, host, *, is_slow):
-    """Follow orca/docs/upgrades.md. A slow restart lasts until the cluster would replace the node's replicas."""
-    for one in cluster.hosts:
-        cluster.orca("cordon", one.name)
-    host.install(working_tree())
-    if is_slow:
-        host.stop_daemon()
-        path = "/v1/services/storage/declared"
-        wait_for(
-            lambda: any(one.ask(path)["service"]["blocked"] for one in cluster.hosts if one is not host),
-            "the leader looks for another node",
-        )
-        host.spawn("up")
-    else:
-        host.reload_daemon()
-    cluster.wait_for_members()
-    for one in cluster.hosts:
-        wait_for(lambda one=one: len(one.get("/v1/status").get("nodes", ())) == 3, f"{one.name} lists every node")
-    for one in cluster.hosts:
-        cluster.orca("uncordon", one.name)
-
-
 def test_old_release_runs_every_kind_of_storage(cluster):
     first = cluster.hosts[0]
-    for host in cluster.hosts:  # the old release neither creates nor ships bind sources
+    for host in cluster.live:  # the old release neither creates nor ships bind sources
         host.path("pg").mkdir()
         host.path("redis").mkdir()
+        host.path("lost").mkdir()
         write_config(host, "original")
     with cluster.placing_on(first):
         deploy_databases(first, update=0)
@@ -123,7 +109,7 @@ def test_old_release_runs_every_kind_of_storage(cluster):
 
 
 def test_old_release_runs_built_images_and_a_config_bind(cluster, writers):
-    deploy_apps(cluster.hosts[-1])
+    deploy_apps(cluster.hosts[2])
     deploy(cluster.hosts[0], {"web": NGINX})
     check_databases(writers, update=0)
     assert served_by_nginx(cluster) == {"original"}
@@ -133,33 +119,63 @@ def test_old_release_runs_built_images_and_a_config_bind(cluster, writers):
 @pytest.mark.usefixtures("old_backup")
 def test_backups_are_made_and_a_tag_moves_before_the_upgrade(cluster, writers):
     cluster.registry.push("nginx:stable", build="2")
-    for host in cluster.hosts:
+    for host in cluster.live:
         host.docker("pull", "nginx:stable")
     check_databases(writers, update=0)
 
 
-@pytest.mark.parametrize("index", range(3))
-def test_upgrading_a_node_replaces_no_container_and_deploys_still_work(cluster, writers, index):
+def test_fourth_node_gets_data_of_its_own(cluster):
+    """It joins last, so that it is not a voter."""
+    fourth = cluster.hosts[3]
+    cluster.provision([fourth], export_commit(FIRST_RELEASE))
+    fourth.path("lost").mkdir()
+    cluster.join([fourth])
+    with cluster.placing_on(fourth):
+        deploy(fourth, LOST, volumes={"lost-data": {}})
+    assert len(fourth.containers()) == len(LOST)
+
+
+def test_no_replica_leaves_the_nodes_that_have_yet_to_start(cluster):
+    _, second, third, lost = cluster.hosts
+    cluster.stop_daemons()
+    lost.cut_power()
     before = cluster.container_starts()
-    upgrade(cluster, cluster.hosts[index], is_slow=index == 0)
 
-    for host in (cluster.hosts[0], cluster.hosts[-1]):  # a new node and, until the last upgrade, an old one
-        name = f"from-{host.name}"
-        deploy(host, {name: ON_EVERY_HOST})
-        assert len(cluster.ready_replicas(f"storage/{name}")) == 3
-        host.orca("rm", "--yes", f"storage/{name}").good()
-        wait_for(lambda name=name: not cluster.replicas(f"storage/{name}"), f"{name} is removed")
+    start_upgraded(second)
+    start_upgraded(third)
+    wait_for(lambda: second.get("/v1/status").get("leader"), "the two nodes have a leader")
 
-    if index == 2:
-        for service in (WEB, *DATABASES, *(f"storage/app-{kind}" for kind in MOUNTS)):
-            path = f"/v1/services/{service}/history"
-            wait_for(
-                lambda path=path: cluster.live[0].ask(path)["revisions"][0].get("image_digest"), f"{service} is pinned"
-            )
+    assert_containers_stay(cluster, before)
+
+
+def test_removal_of_the_lost_node_stops_its_services(cluster):
+    _, second, _, lost = cluster.hosts
+
+    removal = second.orca("nodes", "rm", lost.name, "--force").good()
+
+    for name in LOST:
+        assert f"storage/{name} was stopped" in removal.out + removal.err
+
+
+def test_last_node_finishes_the_upgrade_which_replaces_no_container(cluster, writers):
+    first = cluster.hosts[0]
+    before = cluster.container_starts()
+
+    start_upgraded(first)
+    cluster.wait_for_members()
+    wait_for_upgrade(first)
+
+    deploy(first, {"everywhere": ON_EVERY_HOST})
+    assert len(cluster.ready_replicas("storage/everywhere")) == 3
+    cluster.orca("rm", "--yes", "storage/everywhere")
+    wait_for(lambda: not cluster.replicas("storage/everywhere"), "it is removed")
+    for service in (WEB, *DATABASES, *(f"storage/app-{kind}" for kind in MOUNTS)):
+        path = f"/v1/services/{service}/history"
+        wait_for(lambda path=path: first.ask(path)["revisions"][0].get("image_digest"), f"{service} is pinned")
     check_databases(writers, update=0)
     assert served_by_nginx(cluster) == {"original"}
     assert cluster.container_starts() == before
-    for host in cluster.hosts:
+    for host in cluster.live:
         check_events_are_listed_once(host)
 
 

@@ -23,6 +23,7 @@ from tests.support.apps.images import push_app_image
 from tests.support.apps.neighbour import Neighbour
 from tests.support.apps.sites import Comments
 from tests.support.apps.writers import Redis
+from tests.support.hosts.all_stop_upgrade import start_upgraded
 from tests.support.hosts.cluster import running_cluster, wait_for
 from tests.support.hosts.engines import current_docker
 from tests.support.hosts.network import entered
@@ -211,10 +212,7 @@ def upgrade_all_at_once(cluster, comments, ledger):
     with comments.visitors:
         comments.visitors.wait_for_writes()
         cluster.stop_daemons()
-        for host in cluster.hosts:
-            host.install(working_tree())
-        for host in cluster.hosts:
-            host.spawn("up")
+        start_upgraded(*cluster.hosts)
         cluster.wait_for_members()
         comments.visitors.wait_for_writes()
     comments.check_stored()

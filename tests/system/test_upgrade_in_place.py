@@ -1,16 +1,18 @@
-"""Rolling upgrades through two older releases, without cordons, and what containers and volumes do afterwards."""
+"""A cluster that 0.1.0 created and 0.2.0 took over stops all daemons for its upgrade, and loses a node meanwhile.
+
+The later steps check what its containers and volumes do afterwards.
+"""
 
 import pytest
 
+from tests.support.hosts.all_stop_upgrade import UNFINISHED, assert_containers_stay, start_upgraded, wait_for_upgrade
 from tests.support.hosts.cluster import running_cluster, wait_for
 from tests.support.hosts.engines import current_docker
-from tests.support.hosts.releases import export_commit, working_tree
+from tests.support.hosts.releases import RELEASE_0_1, RELEASE_0_2, export_commit
 from tests.system.discovery.test_address_reuse import responder, routed_address
 from tests.system.echo_service import Client, echo
 
 pytestmark = pytest.mark.steps
-OLD_COMMIT = "44ad23f"
-NEXT_COMMIT = "ca2448c6"
 SERVERS = ("a", "b", "c")
 COMPOSE = """
 name: shop
@@ -32,7 +34,8 @@ secrets:
 @pytest.fixture(scope="module")
 def cluster():
     """That release cannot reach a node over SSH, so the commands run on the servers."""
-    with running_cluster([current_docker()] * 3, release=export_commit(OLD_COMMIT), has_workstation=False) as running:
+    release = export_commit(RELEASE_0_1)
+    with running_cluster([current_docker()] * 4, size=3, release=release, has_workstation=False) as running:
         yield running
 
 
@@ -51,12 +54,12 @@ def check_services(cluster):
     for name in SERVERS:
         assert run_in(cluster, name, "cat /data/name") == name
         assert responder(caller, routed_address(caller, name)) == name
-    for host in cluster.hosts:
+    for host in cluster.live:
         assert cluster.request(host, "shop.test", "/key").text == "first"
 
 
 def test_old_release_runs_stateless_and_stateful_services(cluster):
-    first, second, _ = cluster.hosts
+    first, second, _ = cluster.live
     first.path("compose.yaml").write_text(COMPOSE)
     first.path("key.txt").write_text("first")
     first.orca("deploy", "compose.yaml").good()
@@ -72,34 +75,60 @@ def test_old_release_runs_stateless_and_stateful_services(cluster):
 
 
 def test_next_release_takes_over_and_deploys(cluster):
-    for host in cluster.hosts:
-        host.install(export_commit(NEXT_COMMIT))
+    for host in cluster.live:
+        host.install(export_commit(RELEASE_0_2))
         host.reload_daemon()
         cluster.wait_for_members()
     cluster.hosts[0].deploy(echo("recent", node="n1"))
 
 
-def check_run_on_older_node(host):
-    def run(*arguments):
-        return host.orca("run", "--on", "n1", *arguments)
+def test_fourth_node_gets_data_of_its_own(cluster):
+    """It joins last, so that it is not a voter."""
+    fourth = cluster.hosts[3]
+    cluster.provision([fourth], export_commit(RELEASE_0_2))
+    cluster.join([fourth])
+    with cluster.placing_on(fourth):
+        fourth.deploy(server("notes"), "--project", "lost")
+    assert len(fourth.containers()) == 1
 
-    text = run("recent", "echo", "text").good()
-    assert (text.out, "older release" in text.err) == ("text\n", True)
-    binary = run("recent", "sh", "-c", r"printf '\377'")
-    assert (binary.code, "may be corrupt" in binary.err) == (1, True), binary
-    assert run("-i", "recent", "cat").code == 5
 
-
-def test_upgrading_node_by_node_replaces_no_container(cluster):
+def test_nodes_start_one_after_another_and_replace_no_container(cluster):
+    first, with_data, third, lost = cluster.hosts
+    cluster.stop_daemons()
+    lost.cut_power()
     before = cluster.container_starts()
-    for host in reversed(cluster.hosts):
-        host.install(working_tree())
-        host.reload_daemon()
-        cluster.wait_for_members()
-        if host is cluster.hosts[-1]:
-            check_run_on_older_node(host)
-        check_services(cluster)
-        assert cluster.container_starts() == before
+
+    start_upgraded(first)
+    start_upgraded(third)
+    wait_for(lambda: first.get("/v1/status").get("leader"), "the two nodes have a leader")
+    assert_containers_stay(cluster, before)
+    start_upgraded(with_data)
+    cluster.wait_for_members()
+
+    check_services(cluster)
+    assert cluster.container_starts() == before
+
+
+def test_lost_node_holds_the_upgrade_back_until_it_is_removed(cluster):
+    first = cluster.hosts[0]
+    before = cluster.container_starts()
+
+    refused = first.orca("scale", "shop/web=4")
+    doctor = first.orca("doctor")
+
+    for result in (refused, doctor):
+        text = " ".join((result.out + result.err).split())
+        assert result.code, result
+        assert UNFINISHED in text
+        assert "update n4 (supports 3), or remove nodes that will not return" in text
+
+    cluster.orca("nodes", "rm", "n4", "--force")
+
+    wait_for_upgrade(first)
+    cluster.assert_blocked("lost/notes")
+    assert UNFINISHED not in first.orca("doctor").out
+    check_services(cluster)
+    assert cluster.container_starts() == before
 
 
 def test_passwords_of_the_old_release_are_encrypted_in_place(cluster):
@@ -121,7 +150,7 @@ def test_unchanged_deploy_after_the_upgrade_replaces_no_container(cluster):
 
 
 def test_old_containers_never_get_each_others_addresses_after_a_reboot_with_late_gossip(cluster):
-    _, rebooted, calling = cluster.hosts
+    _, rebooted, calling = cluster.live
     caller = Client(calling, "caller")
     addresses = {name: routed_address(caller, name) for name in SERVERS}
     containers = {name: Client(rebooted, name) for name in SERVERS}
