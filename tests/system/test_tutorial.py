@@ -24,7 +24,7 @@ from tests.support.commands import Finished
 from tests.support.hosts.cluster import wait_for
 from tests.support.hosts.host import HOME, INSTALLATION, WAIT_S
 from tests.support.hosts.network import entered
-from tests.support.hosts.releases import export_commit
+from tests.support.hosts.releases import LAST_RELEASE, PACKAGES, RELEASE_0_1, export_commit
 from tests.support.hosts.servers import PASSWORD, USER, fresh_servers, running_python, server_wheels
 from tests.support.hosts.writer import Writer
 from tests.support.http_client import request
@@ -55,7 +55,6 @@ COMMENTS_DOMAIN = f"comments.{ZONE}"
 COMMENTS = f"{HOME}/comments"
 ISSO = "isso:0.14"
 REPOSITORY = "s3:s3.us-east-1.amazonaws.com/acme/orca"
-RELEASED = "44ad23f"
 CLIENT = os.environ.get("ORCA_TEST_CLIENT", "clone")
 """How the laptop gets Orca: from a `clone`, from a `git` URL, or as the executable `file`."""
 ANSWERS = {
@@ -614,18 +613,22 @@ def test_nodes_add_works_with_a_password_for_sudo_rs_and_inherits_settings(clust
 
 @pytest.mark.long
 def test_released_node_installed_by_hand_is_put_back_and_then_upgraded(cluster, laptop):
-    """It is the last node of its cluster, so the new release could raise the schema beyond the old one's."""
+    """Its unit is that of 0.1.0, from which it goes to the last release by hand."""
     host, old = cluster.hosts[2], "/opt/orca/.venv/bin/python"
     new = running_python(host)
     remove_node(host)
     host.set_python(is_installed=True)
-    shutil.copytree(export_commit(RELEASED), host.path("/opt/orca"))
+    shutil.copytree(export_commit(RELEASE_0_1), host.path("/opt/orca"))
     host.run("python3", "-m", "venv", "--without-pip", "/opt/orca/.venv").good()
     (site,) = host.path("/opt/orca/.venv/lib").glob("*/site-packages")
     for wheel in server_wheels().iterdir():
         shutil.unpack_archive(wheel, site, "zip")
     (site / "orca.pth").write_text("/opt/orca\n")
     host.run(old, "-m", "orca", "up", "--install", "--label", "disk=ssd").good()
+    for package in PACKAGES:
+        shutil.rmtree(host.path(f"/opt/orca/{package}"))
+    shutil.copytree(export_commit(LAST_RELEASE), host.path("/opt/orca"), dirs_exist_ok=True)
+    host.run("systemctl", "restart", "orca").good()
     wait_for(lambda: all(one["is_available"] for one in host.ask("/v1/node")["facts"]["runtimes"]), "Docker is found")
     assert "belongs to another cluster" in failure(laptop, "nodes", "add", "root@n3", "--yes")
     host.write("/etc/lose-docker", "")
@@ -649,4 +652,3 @@ def test_released_node_installed_by_hand_is_put_back_and_then_upgraded(cluster, 
     assert host.ask("/v1/node")["facts"]["labels"]["disk"] == "ssd"
     assert "kept" in host.orca("secrets", "ls").good().out
     host.run(new, "-c", "import gguf, llama_cpp").good()
-    wait_for(lambda: "raise_schema" in host.orca("audit", "--json").out, "the schema is raised")

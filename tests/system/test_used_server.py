@@ -234,7 +234,7 @@ def test_engine_that_cannot_see_shipped_files_is_an_error(cluster, host, monkeyp
 
 
 @pytest.mark.parametrize("restart", ["reload", "reboot"])
-def test_node_of_the_last_release_keeps_its_ports(cluster, host, restart):
+def test_node_of_0_5_0_keeps_its_ports(cluster, host, restart):
     start_afresh(cluster, export_commit(RELEASE_0_5))
     compose_up(cluster)
     cluster.form()
