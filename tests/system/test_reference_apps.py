@@ -433,8 +433,10 @@ def test_failover_volume_that_docker_has_emptied_blocks_its_service_until_it_is_
 def test_failover_turned_off_keeps_the_data(cluster, sites):
     def turn_off(site):
         set_failover(site, "")
-        site.shell("orca deploy").good()
-        wait_for(lambda: not failover_view(site), f"the volumes of {site.name} have left the pool")
+        assert "ends the failover" in site.shell("orca deploy").err
+        site.shell("orca deploy --yes").good()
+        wait_for(lambda: not failover_view(site).get("volumes"), f"the volumes of {site.name} have left the pool")
+        assert site.shell(f"orca --json restore {site.name} --list").good().json()["snapshots"]
 
     with visited(sites):
         for_each(sites, turn_off)

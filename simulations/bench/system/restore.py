@@ -67,16 +67,16 @@ def copy_s(site, megabytes, name):
 def deploy_s(site, setting):
     """Return the median time of a deploy that changes only a route, just after a write that no snapshot has yet."""
     set_failover(site, setting)
-    site.shell("orca deploy").good()
+    site.shell("orca deploy --yes").good()
     times = []
     for number in range(DEPLOYS):
         site.edit(".env", "DOMAIN=.*", f"DOMAIN={number}.{site.domain}")
         site.execute("isso", f"echo {number} >/db/changed")
         began = time.monotonic()
-        site.shell("orca deploy --detach").good()
+        site.shell("orca deploy --detach --yes").good()
         times.append(time.monotonic() - began)
     site.edit(".env", "DOMAIN=.*", f"DOMAIN={site.domain}")
-    site.shell("orca deploy").good()
+    site.shell("orca deploy --yes").good()
     return statistics.median(times)
 
 

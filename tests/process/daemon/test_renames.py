@@ -42,7 +42,7 @@ def test_renamed_service_and_project_keep_their_data_by_following_the_advice(nod
     linked = write(tmp_path, "second", "database", ["kept:/data"], exact)
     assert "first/database also writes" in node.cli("deploy", linked, "--prune").err
     node.cli("rm", "first/database", "--yes", "--detach").good()
-    node.cli("deploy", linked).good()
+    node.cli("deploy", linked, "--yes").good()
     assert log(node, "second/database") == ["start", "stop"] * 2 + ["start"]
     node.cli("rm", "second/database", "--yes", "--detach").good()
 

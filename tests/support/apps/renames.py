@@ -31,7 +31,7 @@ class Notes:
     def deploy(self, service, volume, note):
         """Deploy under these names, write `note`, and return what the command has printed."""
         self.cluster.operator.path("notes.yaml").write_text(COMPOSE.format(service=service, volume=volume))
-        done = self.cluster.orca("deploy", "notes.yaml", "--prune")
+        done = self.cluster.orca("deploy", "notes.yaml", "--prune", "--yes")
         (replica,) = self.cluster.ready_replicas(f"notes/{service}")
         replica.host.docker("exec", replica.container["Id"], "sh", "-c", f"set -C; printf {note} >/files/note")
         return done.out + done.err
