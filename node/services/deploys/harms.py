@@ -7,6 +7,8 @@ the loss itself needs consent, whatever its cause.
 from collections.abc import Callable, Collection, Iterator, Sequence
 from typing import Final, NamedTuple
 
+from consensus.scheduler.placement.capacity import NodeTable
+from consensus.scheduler.placement.feasible import check_static_fit
 from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.served_specs import served_spec
 from consensus.state.volume_groups import owners
@@ -64,6 +66,21 @@ def find_harms(state: ClusterState, specs: Sequence[ServiceSpec], pruned: Collec
         harms += _dropped_domains(project, changed, after.values())
         harms += _unmounted_volumes(state, changed, after.values())
     return tuple(harms)
+
+
+def abandoned_history(state: ClusterState, fleet: Callable[[], NodeTable], specs: Sequence[ServiceSpec]) -> list[Harm]:
+    """Return the projects without standbys that `specs` drive off their node. Only their present data moves along."""
+    harms: dict[ProjectName, Harm] = {}
+    for spec in specs:
+        group, record = state.failover.get(spec.project), state.services.get(spec.id)
+        if group is None or record is None or not group.keeps_history or group.standbys:
+            continue
+        if group.volume_ids.isdisjoint(_mounted(spec)) or (site := fleet().by_id.get(group.owner)) is None:
+            continue
+        if check_static_fit(spec, site) is not None and check_static_fit(record.spec, site) is None:
+            text = f"moves {spec.project} away from {site.facts.name}, which ends the history that only that node has"
+            harms[spec.project] = Harm(kind=HarmKind.HISTORY, project=spec.project, text=text)
+    return list(harms.values())
 
 
 def _ended_protections(project: ProjectName, changes: Sequence[_Change]) -> Iterator[Harm]:

@@ -32,11 +32,12 @@ class DeployPlan:
     closed_ports: dict[NodeId, list[ClosedPort]]
     warnings: tuple[str, ...]
     undone_releases: tuple[str, ...]
+    abandoned_history: tuple[Harm, ...]
     refusal: OrcaError | None
 
     def harms(self, state: ClusterState) -> tuple[Harm, ...]:
         """Return what needs consent if the plan is carried out on `state`."""
-        return find_harms(state, self.request.specs, pruned_services(state, self.request))
+        return (*find_harms(state, self.request.specs, pruned_services(state, self.request)), *self.abandoned_history)
 
     def digest(self, state: ClusterState) -> str:
         """Return what identifies the plan. It has a second part for the images, unless one is yet to be found."""
@@ -60,5 +61,5 @@ class DeployPlan:
             has_images = "." in confirmed
             check_plan("deploy", confirmed, present if has_images else present.partition(".")[0])
         elif not self.asked.accepts_harm and (harms := self.harms(state)):
-            hint = "if you mean it, deploy with --yes; in the API, add `accepts_harm=true`"
+            hint = "if you mean it, deploy with --yes and a CLI of 0.7.0 or later; in the API, add `accepts_harm=true`"
             raise ConsentRequiredError.of([harm.text for harm in harms], plan=self.digest(state), hint=hint)

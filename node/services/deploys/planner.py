@@ -25,6 +25,7 @@ from node.network.denied_destinations import check_destinations
 from node.services import request_to_command
 from node.services.deploy_warnings import unknown_networks
 from node.services.deploys import review
+from node.services.deploys.harms import abandoned_history
 from node.services.deploys.plan import DeployPlan
 from node.services.deploys.reach import Reach
 from node.services.deploys.uploads import Uploads
@@ -128,6 +129,7 @@ class DeployPlanner:
             closed_ports=closed_ports,
             warnings=warnings,
             undone_releases=undone,
+            abandoned_history=tuple(abandoned_history(state, self.replica.fleet, request.specs)),
             refusal=refusal,
         )
 

@@ -3,9 +3,9 @@
 import pytest
 from msgspec.structs import replace
 
-from node.services.deploys.harms import find_harms
+from node.services.deploys.harms import abandoned_history, find_harms
 from orca.model.failover import FailoverSpec, HistorySpec
-from orca.model.spec import MountSpec, RouteSpec
+from orca.model.spec import MountSpec, PlacementSpec, RouteSpec
 from tests.support.consensus.scheduler.failover_world import FailoverWorld, app
 
 UNMOUNTED = "unmounts volume shop/data, which has the data of shop/web at /data"
@@ -75,3 +75,13 @@ def test_after_a_failed_move_only_the_domain_that_still_answers_counts():
     assert harms(world, moved) == [], "that had the user's consent"
     assert harms(world, app()) == []
     assert harms(world, app(routes=())) == [NO_ROUTE]
+
+
+@pytest.mark.parametrize(("standbys", "is_harmed"), [(0, True), (2, False)])
+def test_placement_that_excludes_the_only_node_with_the_history_is_a_harm(standbys, is_harmed):
+    setting = FailoverSpec(standbys=standbys)
+    world = FailoverWorld.running(app(failover=setting))
+    owner, fleet = world.view().owner_name, lambda: world.situation().places.fleet
+    staying, leaving = (app(failover=setting, placement=PlacementSpec(node=name)) for name in (owner, "elsewhere"))
+    assert abandoned_history(world.state, fleet, [staying]) == []
+    assert bool(abandoned_history(world.state, fleet, [leaving])) == is_harmed
