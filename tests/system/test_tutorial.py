@@ -55,6 +55,7 @@ COMMENTS_DOMAIN = f"comments.{ZONE}"
 COMMENTS = f"{HOME}/comments"
 ISSO = "isso:0.14"
 REPOSITORY = "s3:s3.us-east-1.amazonaws.com/acme/orca"
+HAND_PYTHON = "/opt/orca/.venv/bin/python"
 CLIENT = os.environ.get("ORCA_TEST_CLIENT", "clone")
 """How the laptop gets Orca: from a `clone`, from a `git` URL, or as the executable `file`."""
 ANSWERS = {
@@ -229,6 +230,13 @@ def remove_node(host):
     script = "orca system uninstall --force; umount /var/lib/orca/pool/mnt || true; "
     script += "rm -rf /var/lib/orca /etc/orca; ip link delete orca0 || true"
     host.run("sh", "-ec", f"systemctl stop orca; systemctl kill orca || true; {script}").good()
+
+
+def install_by_hand(host, commit):
+    """Replace the packages that `HAND_PYTHON` imports."""
+    for package in PACKAGES:
+        shutil.rmtree(host.path(f"/opt/orca/{package}"), ignore_errors=True)
+    shutil.copytree(export_commit(commit), host.path("/opt/orca"), dirs_exist_ok=True)
 
 
 @pytest.mark.long
@@ -614,20 +622,18 @@ def test_nodes_add_works_with_a_password_for_sudo_rs_and_inherits_settings(clust
 @pytest.mark.long
 def test_released_node_installed_by_hand_is_put_back_and_then_upgraded(cluster, laptop):
     """Its unit is that of 0.1.0, from which it goes to the last release by hand."""
-    host, old = cluster.hosts[2], "/opt/orca/.venv/bin/python"
+    host, old = cluster.hosts[2], HAND_PYTHON
     new = running_python(host)
     remove_node(host)
     host.set_python(is_installed=True)
-    shutil.copytree(export_commit(RELEASE_0_1), host.path("/opt/orca"))
+    install_by_hand(host, RELEASE_0_1)
     host.run("python3", "-m", "venv", "--without-pip", "/opt/orca/.venv").good()
     (site,) = host.path("/opt/orca/.venv/lib").glob("*/site-packages")
     for wheel in server_wheels().iterdir():
         shutil.unpack_archive(wheel, site, "zip")
     (site / "orca.pth").write_text("/opt/orca\n")
     host.run(old, "-m", "orca", "up", "--install", "--label", "disk=ssd").good()
-    for package in PACKAGES:
-        shutil.rmtree(host.path(f"/opt/orca/{package}"))
-    shutil.copytree(export_commit(LAST_RELEASE), host.path("/opt/orca"), dirs_exist_ok=True)
+    install_by_hand(host, LAST_RELEASE)
     host.run("systemctl", "restart", "orca").good()
     wait_for(lambda: all(one["is_available"] for one in host.ask("/v1/node")["facts"]["runtimes"]), "Docker is found")
     assert "belongs to another cluster" in failure(laptop, "nodes", "add", "root@n3", "--yes")
@@ -652,3 +658,22 @@ def test_released_node_installed_by_hand_is_put_back_and_then_upgraded(cluster, 
     assert host.ask("/v1/node")["facts"]["labels"]["disk"] == "ssd"
     assert "kept" in host.orca("secrets", "ls").good().out
     host.run(new, "-c", "import gguf, llama_cpp").good()
+
+
+@pytest.mark.long
+def test_node_of_0_1_0_installed_by_hand_is_upgraded_once_it_has_stopped(cluster, laptop):
+    host = cluster.hosts[2]
+    new, old_cli = running_python(host), (HAND_PYTHON, "-m", "orca")
+    remove_node(host)
+    install_by_hand(host, RELEASE_0_1)
+    host.run(*old_cli, "up", "--install", "--label", "disk=hdd").good()
+    host.run(*old_cli, "secrets", "set", "first", stdin="value").good()
+    assert "systemctl stop orca" in " ".join(failure(laptop, "upgrade", "root@n3", "--yes").split())
+
+    host.run("systemctl", "stop", "orca").good()
+    laptop.orca("upgrade", "root@n3", "--yes").good()
+
+    assert running_python(host) == new
+    assert host.ask("/v1/node")["facts"]["labels"]["disk"] == "hdd"
+    assert "first" in host.orca("secrets", "ls").good().out
+    host.orca("secrets", "set", "second", stdin="value").good()
