@@ -1,0 +1,154 @@
+"""What a project runs after each deploy, push and rollback, according to the manual. It uses none of Orca's code.
+
+What git tracks comes from the checkout or commit. What it does not track, the project remembers. Harm needs consent,
+what the app wrote is never overwritten, and a rollback takes a release back.
+
+Each file of the project holds one word, so a set of files is a mapping from paths to words.
+"""
+
+import enum
+from dataclasses import dataclass, field
+
+COMPOSE = "compose.yaml"
+PRODUCTION = "compose.prod.yaml"
+TRACKED_ENV = "settings.env"
+CONFIG = "app.conf"
+OVERRIDE = "compose.override.yaml"
+DOT_ENV = ".env"
+BIND = "site/"
+
+
+class Outcome(enum.Enum):
+    DONE = "done"
+    NEEDS_CONSENT = "needs consent"
+    CONFLICT = "conflict"
+    NO_EARLIER_RELEASE = "no earlier release"
+
+
+@dataclass(frozen=True)
+class Source:
+    """What a deploy is made from. A push has no `checkout` and no `untracked` files."""
+
+    tracked: dict[str, str]
+    committed: dict[str, str]
+    untracked: dict[str, str] = field(default_factory=dict)
+    checkout: str | None = None
+
+
+@dataclass(frozen=True)
+class Release:
+    """The inputs of a deploy, which came from the checkout `sender` or from a push.
+
+    `holders` are the checkouts that have each remembered file as it is stored. `first_checkout` sent the first one.
+    """
+
+    tracked: dict[str, str] = field(default_factory=dict)
+    committed: dict[str, str] = field(default_factory=dict)
+    sender: str | None = None
+    remembered: dict[str, str] = field(default_factory=dict)
+    is_production: bool = False
+    holders: dict[str, frozenset[str]] = field(default_factory=dict)
+    first_checkout: str | None = None
+
+    @property
+    def domain(self):
+        return self.tracked[PRODUCTION] if self.is_production else "development"
+
+    @property
+    def bind(self):
+        return {path: word for path, word in self.tracked.items() if path.startswith(BIND)}
+
+    @property
+    def settings(self):
+        """The word that the app gets from each file outside the bind. As in Compose, `-f` turns the override off."""
+        files = self.tracked | self.remembered
+        used = (COMPOSE, PRODUCTION if self.is_production else OVERRIDE, TRACKED_ENV, DOT_ENV, CONFIG)
+        return {path: files[path] for path in used if path in files}
+
+
+@dataclass
+class Project:
+    """The `running` release, the one before it, and the files in the bind on the `server`."""
+
+    running: Release = field(default_factory=Release)
+    earlier: Release | None = None
+    server: dict[str, str] = field(default_factory=dict)
+
+    def deploy(self, source, *, is_production=None, has_consent=False):
+        """Deploy `source`. Without `is_production`, the project's remembered choice of files applies."""
+        old = self.running
+        new = _release_from(source, old, old.is_production if is_production is None else is_production)
+        if self.conflicts(new.bind):
+            return Outcome.CONFLICT
+        if _does_harm(old, new) and not has_consent:
+            return Outcome.NEEDS_CONSENT
+
+        # A deploy that changes nothing for the app leaves nothing to roll back.
+        if old.tracked and (new.settings, new.bind) != (old.settings, old.bind):
+            self.earlier = old
+        self._run(new)
+        return Outcome.DONE
+
+    def roll_back(self):
+        if self.earlier is None:
+            return Outcome.NO_EARLIER_RELEASE
+        undone = self.running
+        self._run(self.earlier)
+        self.earlier = undone
+        return Outcome.DONE
+
+    def conflicts(self, files):
+        """Return the paths in the bind that both `files` and the app have changed, each in its own way."""
+        sent = self.running.bind
+        changed = [path for path in files if path.startswith(BIND) and files[path] != sent.get(path)]
+        return [path for path in changed if self.server.get(path) not in (sent.get(path), files[path])]
+
+    def _run(self, release):
+        sent = self.running.bind
+        for path in sorted(sent | release.bind):
+            if self.server.get(path) != sent.get(path):
+                continue  # the app has written or deleted it
+            if path in release.bind:
+                self.server[path] = release.bind[path]
+            else:
+                del self.server[path]
+        self.running = release
+
+
+def _release_from(source, old, is_production):
+    remembered = dict(old.remembered)
+    holders = dict(old.holders)
+    for path in (DOT_ENV,) if is_production else (DOT_ENV, OVERRIDE):
+        if path in source.untracked:
+            others = holders[path] if remembered.get(path) == source.untracked[path] else frozenset()
+            holders[path] = others | {source.checkout}
+            remembered[path] = source.untracked[path]
+
+    return Release(
+        tracked=dict(source.tracked),
+        committed=dict(source.committed),
+        sender=source.checkout,
+        remembered=remembered,
+        is_production=is_production,
+        holders=holders,
+        first_checkout=old.first_checkout or (source.checkout if remembered else None),
+    )
+
+
+def _does_harm(old, new):
+    if not old.tracked:
+        return False
+    return new.domain != old.domain or _replaces_anothers_file(old, new) or _loses_anothers_edit(old, new)
+
+
+def _replaces_anothers_file(old, new):
+    changed = [path for path, word in new.remembered.items() if word != old.remembered.get(path)]
+    return any(new.sender not in old.holders.get(path, {old.first_checkout}) for path in changed)
+
+
+def _loses_anothers_edit(old, new):
+    """An uncommitted edit of the tracked env file is in no commit, so nobody else can know that it is live."""
+    edit, base = old.tracked[TRACKED_ENV], old.committed[TRACKED_ENV]
+    word = new.tracked[TRACKED_ENV]
+    is_committed_change = word == new.committed[TRACKED_ENV] != base
+    return edit not in (base, word) and new.sender != old.sender and not is_committed_change
