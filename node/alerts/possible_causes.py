@@ -12,9 +12,9 @@ import msgspec
 from node.alerts.finding_type import Finding
 from node.monitoring.alert_rules import SPECS
 from node.monitoring.alert_rules.services import STALL_STREAK
+from orca.commit_outcome import Obstacle
 from orca.model.alert import AlertRule, CauseKind, PossibleCause
 from orca.model.failure_hints import split_hint
-from orca.model.sources.commit_outcome import Obstacle
 from orca.model.units import format_bytes
 
 CAUSES_MAX: Final = 4

@@ -1,4 +1,4 @@
-"""What a deploy would do, and whether the user has agreed to it. No I/O."""
+"""What a deploy would do, and whether the user has agreed to it. Never blocks."""
 
 from dataclasses import dataclass
 

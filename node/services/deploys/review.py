@@ -1,4 +1,4 @@
-"""Judge the final specs of a deploy: what rejects it, and what the user should know. No I/O."""
+"""Judge the final specs of a deploy: what rejects it, and what the user should know. Never blocks."""
 
 from collections.abc import Collection, Mapping, Sequence
 

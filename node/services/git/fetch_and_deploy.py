@@ -18,9 +18,9 @@ from node.services.git.push_receiver import PUSH_S, REHEARSED_PUSH_S, PushReceiv
 from node.services.git.remote_access import is_http_url
 from node.services.git.remote_checkout import RemoteCheckout
 from orca.child_processes import run_program
+from orca.commit_outcome import OUTCOME_FILE, TRIED_FILES_VARIABLE, WEBHOOK_VARIABLE, CommitOutcome
 from orca.errors import ConsentRequiredError, DeployFailedError, ErrorBody, InvalidRequestError, NotDeliveredError
 from orca.model.roles_and_ca_states import ApiRole
-from orca.model.sources.commit_outcome import OUTCOME_FILE, TRIED_FILES_VARIABLE, WEBHOOK_VARIABLE, CommitOutcome
 from orca.model.units import format_duration
 
 CHECKOUT_S: Final = 1800.0

@@ -23,6 +23,7 @@ from node.services.git.remote_access import RemoteAccess
 from node.services.git.remote_checkout import RemoteCheckout
 from node.services.git.webhook_management import check_enabled
 from node.services.git.webhook_policy import Trigger, is_retried, needs_checkout, obstacle_of, tried_files
+from orca.commit_outcome import CommitOutcome, Obstacle
 from orca.errors import (
     ForbiddenError,
     InvalidRequestError,
@@ -32,7 +33,6 @@ from orca.errors import (
 from orca.model.event import EventKind, Severity
 from orca.model.ids import SecretId
 from orca.model.roles_and_ca_states import Author
-from orca.model.sources.commit_outcome import CommitOutcome, Obstacle
 
 QUIET_PAUSES_S: Final = (5.0, 30.0)
 """A git host may send the webhook before the commit can be fetched, and a short outage needs no alert."""

@@ -12,6 +12,7 @@ from typing import Final
 
 from consensus.state.records import WebhookRecord
 from orca.backoff import Backoff
+from orca.commit_outcome import Obstacle
 from orca.errors import (
     ConflictError,
     ConsentRequiredError,
@@ -23,7 +24,6 @@ from orca.errors import (
     RuntimeUnavailableError,
     UnauthorizedError,
 )
-from orca.model.sources.commit_outcome import Obstacle
 
 RETRIES: Final = Backoff(first_s=5.0, max_s=900.0)
 _OBSTACLES: Final = (

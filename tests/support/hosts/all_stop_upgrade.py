@@ -4,6 +4,7 @@ import time
 
 from tests.support.hosts.cluster import wait_for
 from tests.support.hosts.releases import working_tree
+from tests.support.waiting import pause
 
 UNFINISHED = "accepts no changes and replaces no replicas until its upgrade is finished"
 LONG_ABSENCE_S = 35
@@ -24,7 +25,7 @@ def assert_containers_stay(cluster, containers):
     ends_at = time.monotonic() + LONG_ABSENCE_S
     while time.monotonic() < ends_at:
         assert cluster.container_starts() == containers
-        time.sleep(1)
+        pause(1)
 
 
 def wait_for_upgrade(host):
