@@ -205,6 +205,9 @@ def _step_ownership(
         return advanced
     if group.phase is not FailoverPhase.SERVING or working_owner(group, evidence) is None:
         return group
+    may_switch = group.successor is None and not is_pausing(group, situation.now_ms)
+    if may_switch and (successor := project.standby_with_data(group)) is not None:
+        return replace(group, successor=successor)
     if may_begin_change(group, situation.now_ms):
         can_confirm = group.is_asynchronous or bool(following_standbys(group, evidence.reports))
         if (begun := _begin_change(situation, project, group, ids, may_add=can_confirm)) != group:

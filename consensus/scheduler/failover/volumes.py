@@ -109,6 +109,18 @@ class FailoverProject:
         bounds = (volume_bounds(self._state, use.spec, use.slot) for use in first)
         return all(allowed is None or node in allowed.nodes for allowed in bounds)
 
+    def standby_with_data(self, group: FailoverGroup) -> NodeId | None:
+        """Return the standby that has all wanted volumes, if the group has only history and so can follow them.
+
+        That happens when the group changes its owner while the project's failover is turned off.
+        """
+        if group.claimed_ids or not (volumes := self.candidates()):
+            return None
+        if all(self.is_at(volume.id, group.owner) for volume in volumes):
+            return None
+        holding = (node for node in group.synchronous if all(self.is_at(volume.id, node) for volume in volumes))
+        return next(holding, None)
+
     def unwanted(self, group: FailoverGroup) -> list[VolumeRef]:
         """Return the volumes that leave the pool. One that no service mounts stays, unless failover is turned off.
 
@@ -148,9 +160,11 @@ def gathering_moves(state: ClusterState) -> Iterator[tuple[str, NodeId]]:
     """Yield the volumes that have to move to the owner of their project before they can enter its pool."""
     for name, project in failover_projects(state).items():
         group = state.failover.get(name)
-        for volume in () if group is None else project.candidates(group.volumes):
+        if group is None or project.standby_with_data(group) is not None:
+            continue
+        for volume in project.candidates(group.volumes):
             nodes = owners(state.volumes.get(volume.id))
-            if group is not None and nodes and nodes != [group.owner] and not active_moves(state, (volume.id,)):
+            if nodes and nodes != [group.owner] and not active_moves(state, (volume.id,)):
                 yield volume.id, group.owner
 
 

@@ -4,6 +4,7 @@ import pytest
 
 from consensus.failover.ownership import RETRY_MS, STEP_DOWN_MS
 from consensus.scheduler.failover.status import failover_views, uses_failover
+from consensus.scheduler.failover.volumes import gathering_moves
 from consensus.state.commands.failover import SwitchProject
 from orca.model.failover import ChangeReport, CopyFault, FailoverSpec
 from orca.model.failover_view import FailoverState, TakeoverView
@@ -207,3 +208,17 @@ def test_switchover_is_never_shown_as_an_outage():
 def test_window_is_rounded_outward():
     takeover = TakeoverView(at_ms=20_000, source="a", data_at_ms=1_900, failed_at_ms=4_100)
     assert "of the 3s from 1970-01-01T00:00:01Z to 1970-01-01T00:00:05Z" in describe_window(takeover)
+
+
+def test_history_that_changed_its_owner_while_failover_was_off_follows_the_data_back():
+    world = FailoverWorld.running()
+    world.put(app(failover=None))
+    world.run()
+    world.order(SwitchProject, project="shop", node="n-c")
+    world.run()
+    assert (world.group.owner, world.group.volumes) == ("n-c", ())
+
+    world.put(app())
+    assert list(gathering_moves(world.state)) == []
+    world.run()
+    assert (world.view().owner_name, world.view().state) == ("a", FailoverState.PROTECTED)

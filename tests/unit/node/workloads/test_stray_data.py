@@ -129,7 +129,7 @@ def test_empty_and_disposable_files_are_not_data():
 
 
 def test_status_doctor_and_a_switchover_name_the_directory():
-    world = FailoverWorld.running(schema=5)
+    world = FailoverWorld.running()
     assert list(stray_data_findings(world.state, world.statuses)) == []
     (status,) = world.statuses.values()
     world.statuses[status.allocation] = replace(status, stray_directories=("/srv/orders",))
