@@ -15,11 +15,16 @@ TRACKED_ENV = "settings.env"
 CONFIG = "app.conf"
 OVERRIDE = "compose.override.yaml"
 DOT_ENV = ".env"
+KEY = "tls.key"
+"""An untracked file that the production file mounts."""
 BIND = "site/"
+BROKEN = "broken"
+"""With this word in the Compose file, the deploy's migration fails."""
 
 
 class Outcome(enum.Enum):
     DONE = "done"
+    FAILED = "failed"
     NEEDS_CONSENT = "needs consent"
     CONFLICT = "conflict"
     NO_EARLIER_RELEASE = "no earlier release"
@@ -62,34 +67,61 @@ class Release:
     def settings(self):
         """The word that the app gets from each file outside the bind. As in Compose, `-f` turns the override off."""
         files = self.tracked | self.remembered
-        used = (COMPOSE, PRODUCTION if self.is_production else OVERRIDE, TRACKED_ENV, DOT_ENV, CONFIG)
+        used = [COMPOSE, TRACKED_ENV, DOT_ENV, CONFIG]
+        used += [PRODUCTION, KEY] if self.is_production else [OVERRIDE]
         return {path: files[path] for path in used if path in files}
 
 
 @dataclass
 class Project:
-    """The `running` release, the one before it, and the files in the bind on the `server`."""
+    """The `running` release, the one before it, and the files in the bind on the `server`.
+
+    If the last deploy has `failed`, the project remembers its inputs until a rollback or the next deploy.
+    """
 
     running: Release = field(default_factory=Release)
+    failed: Release | None = None
     earlier: Release | None = None
     server: dict[str, str] = field(default_factory=dict)
 
+    @property
+    def latest(self):
+        return self.failed or self.running
+
+    @property
+    def words(self):
+        """All that the app sees."""
+        return self.running.settings | self.server
+
     def deploy(self, source, *, is_production=None, has_consent=False):
         """Deploy `source`. Without `is_production`, the project's remembered choice of files applies."""
-        old = self.running
+        old = self.latest
         new = _release_from(source, old, old.is_production if is_production is None else is_production)
         if self.conflicts(new.bind):
             return Outcome.CONFLICT
-        if _does_harm(old, new) and not has_consent:
+        if old.tracked and self._does_harm(old, new) and not has_consent:
             return Outcome.NEEDS_CONSENT
 
-        # A deploy that changes nothing for the app leaves nothing to roll back.
-        if old.tracked and (new.settings, new.bind) != (old.settings, old.bind):
-            self.earlier = old
+        serving = self.running
         self._run(new)
+        if new.tracked[COMPOSE] == BROKEN:
+            self._run(serving)
+            self.failed = new
+            return Outcome.FAILED
+
+        # A deploy that changes nothing for the app is no release, so a rollback undoes the one before it.
+        if serving.tracked and (new.settings, new.bind) != (serving.settings, serving.bind):
+            self.earlier = serving
+        elif self.failed:
+            self.earlier = None
+        self.failed = None
         return Outcome.DONE
 
     def roll_back(self):
+        if self.failed:
+            self.failed = None
+            self.earlier = None
+            return Outcome.DONE
         if self.earlier is None:
             return Outcome.NO_EARLIER_RELEASE
         undone = self.running
@@ -102,6 +134,10 @@ class Project:
         sent = self.running.bind
         changed = [path for path in files if path.startswith(BIND) and files[path] != sent.get(path)]
         return [path for path in changed if self.server.get(path) not in (sent.get(path), files[path])]
+
+    def _does_harm(self, old, new):
+        drops_domain = new.domain not in (self.running.domain, old.domain)
+        return drops_domain or _replaces_anothers_file(old, new) or _loses_anothers_edit(old, new)
 
     def _run(self, release):
         sent = self.running.bind
@@ -118,7 +154,7 @@ class Project:
 def _release_from(source, old, is_production):
     remembered = dict(old.remembered)
     holders = dict(old.holders)
-    for path in (DOT_ENV,) if is_production else (DOT_ENV, OVERRIDE):
+    for path in (DOT_ENV, KEY if is_production else OVERRIDE):
         if path in source.untracked:
             others = holders[path] if remembered.get(path) == source.untracked[path] else frozenset()
             holders[path] = others | {source.checkout}
@@ -135,14 +171,10 @@ def _release_from(source, old, is_production):
     )
 
 
-def _does_harm(old, new):
-    if not old.tracked:
-        return False
-    return new.domain != old.domain or _replaces_anothers_file(old, new) or _loses_anothers_edit(old, new)
-
-
 def _replaces_anothers_file(old, new):
     changed = [path for path, word in new.remembered.items() if word != old.remembered.get(path)]
+    if KEY in changed and KEY not in old.remembered:
+        changed.remove(KEY)  # the release asks for it, whereas the others are read merely because they are there
     return any(new.sender not in old.holders.get(path, {old.first_checkout}) for path in changed)
 
 

@@ -1,11 +1,12 @@
 """After each random step of a team, a project runs what the rule says, or the step was refused and changed nothing.
 
 `tests.support.deploy_rules` predicts each outcome, so a needless refusal fails too. The app itself reports what it
-sees, through the proxy. `ORCA_DEPLOY_SEEDS` is the number of seeds.
+sees, through the proxy. `ORCA_DEPLOY_SEEDS` is the number of further seeds.
 """
 
 import os
 import random
+import re
 from dataclasses import dataclass, field
 
 import pytest
@@ -13,9 +14,11 @@ import pytest
 from tests.process.daemon.repository import Repository
 from tests.support.deploy_rules import (
     BIND,
+    BROKEN,
     COMPOSE,
     CONFIG,
     DOT_ENV,
+    KEY,
     OVERRIDE,
     PRODUCTION,
     TRACKED_ENV,
@@ -24,14 +27,17 @@ from tests.support.deploy_rules import (
     Source,
 )
 from tests.support.images import WEB_IMAGE
+from tests.support.waiting import until
 
-SEEDS = int(os.environ.get("ORCA_DEPLOY_SEEDS", "1"))
+VARIED_SEED = 14614
+"""Its steps reach most of the rules. After a change to the steps, choose one that does again."""
+SEEDS = (VARIED_SEED, *range(int(os.environ.get("ORCA_DEPLOY_SEEDS", "0"))))
 STEPS = 50
 
 PAGES = (f"{BIND}index", f"{BIND}about", f"{BIND}blog/post")
 UPLOAD = f"{BIND}upload"
 DEVELOPMENT_DATABASE = f"{BIND}dev.db"
-UNTRACKED = (DOT_ENV, OVERRIDE, DEVELOPMENT_DATABASE)
+UNTRACKED = (DOT_ENV, OVERRIDE, KEY, DEVELOPMENT_DATABASE)
 
 TEMPLATES = {
     COMPOSE: f"""\
@@ -46,11 +52,18 @@ services:
     volumes: ["./app:/app:ro", "./{CONFIG}:/etc/app.conf:ro", "./site:/site"]
     x-orca: {{domain: development.PROJECT.test}}
 """,
-    PRODUCTION: "services: {web: {environment: {PRODUCTION: WORD}, x-orca: {domain: WORD.PROJECT.test}}}\n",
+    PRODUCTION: f"""\
+services:
+  web:
+    environment: {{PRODUCTION: WORD}}
+    volumes: ["./{KEY}:/etc/tls.key:ro"]
+    x-orca: {{domain: WORD.PROJECT.test}}
+""",
     OVERRIDE: "services: {web: {environment: {OVERRIDE: WORD}}}\n",
     TRACKED_ENV: "LEVEL=WORD\n",
     DOT_ENV: "SECRET_KEY=WORD\n",
 }
+FAILING_MIGRATION = ("x-orca: {", "x-orca: {deploy: {before: ['false']}, ")
 APP = f"""\
 #!/bin/sh
 cd /
@@ -63,7 +76,8 @@ case $QUERY_STRING in
     write=*) mkdir -p "${{path%/*}}" && echo "${{path#*:}}" > "${{path%:*}}" ;;
     *)
         echo "{COMPOSE}:$RELEASE {PRODUCTION}:$PRODUCTION {OVERRIDE}:$OVERRIDE"
-        echo "{TRACKED_ENV}:$LEVEL {DOT_ENV}:$SECRET_KEY {CONFIG}:$(cat /etc/app.conf)"
+        echo "{TRACKED_ENV}:$LEVEL {DOT_ENV}:$SECRET_KEY"
+        echo "{CONFIG}:$(cat /etc/app.conf) {KEY}:$(cat /etc/tls.key 2> /dev/null)"
         grep -r '' site ;;
 esac
 """
@@ -72,7 +86,7 @@ esac
 REFUSALS = {
     Outcome.NEEDS_CONSENT: "needs your consent",
     Outcome.CONFLICT: "changed both on the server and in this deploy",
-    Outcome.NO_EARLIER_RELEASE: "earlier",
+    Outcome.NO_EARLIER_RELEASE: "no earlier deploy|nothing left to undo",
 }
 FILE_OPTIONS = {None: (), True: ("-f", COMPOSE, "-f", PRODUCTION), False: ("--forget", "file")}
 
@@ -84,6 +98,15 @@ class Checkout:
     tracked: dict[str, str] = field(default_factory=dict)
     committed: dict[str, str] = field(default_factory=dict)
     untracked: dict[str, str] = field(default_factory=dict)
+
+
+@dataclass(frozen=True)
+class State:
+    """What a refused step must leave alone, besides the words that the app reports."""
+
+    revision: int
+    remembered: dict
+    replica: str
 
 
 class Team:
@@ -112,7 +135,7 @@ class Team:
 
         # The checkouts are on the node's host, where a first `orca deploy` would mount the checkout itself.
         self.push(ann)
-        self.deploy(ann)
+        self.deploy_with(ann, is_production=self.rng.random() < 0.6, has_consent=True)
 
     def take_step(self):
         weights = {
@@ -121,6 +144,7 @@ class Team:
             self.commit: 3,
             self.check_out: 2,
             self.deploy: 6,
+            self.deploy_broken_release: 1,
             self.push: 3,
             self.roll_back: 2,
             self.let_app_write: 2,
@@ -179,7 +203,7 @@ class Team:
         else:
             files[path] = word
             text = TEMPLATES.get(path, "WORD\n").replace("WORD", word).replace("PROJECT", self.name)
-            checkout.repository.write({path: text})
+            checkout.repository.write({path: text.replace(*FAILING_MIGRATION) if word == BROKEN else text})
         checkout.repository.git("add", "--all")
 
     def new_word(self):
@@ -191,8 +215,12 @@ class Team:
     # ------------------------------------------------------------------ steps on the server
 
     def deploy(self, checkout):
-        is_production = self.rng.choice((None, None, None, True, True, False))
-        has_consent = self.rng.random() < 0.35
+        is_production = self.rng.choice((None, None, None, None, True, False))
+        if is_production and KEY not in checkout.untracked | self.model.latest.remembered:
+            self.write(checkout, KEY, self.new_word())
+        self.deploy_with(checkout, is_production=is_production, has_consent=self.rng.random() < 0.35)
+
+    def deploy_with(self, checkout, *, is_production, has_consent):
         words = ("deploy", "-p", self.name, *FILE_OPTIONS[is_production], *(("--yes",) if has_consent else ()))
         source = Source(checkout.tracked, checkout.committed, checkout.untracked, checkout.name)
         self.release(
@@ -200,6 +228,12 @@ class Team:
             lambda: self.model.deploy(source, is_production=is_production, has_consent=has_consent),
             lambda: self.orca(checkout, *words),
         )
+
+    def deploy_broken_release(self, checkout):
+        working = checkout.tracked[COMPOSE]
+        self.write(checkout, COMPOSE, BROKEN)
+        self.deploy(checkout)
+        self.write(checkout, COMPOSE, working)
 
     def push(self, checkout):
         has_consent = self.rng.random() < 0.35
@@ -242,13 +276,17 @@ class Team:
         code, output = run()
         if outcome is Outcome.DONE:
             assert code == 0, output
+        elif outcome is Outcome.FAILED:
+            assert code == 1, output
+            assert self.ask_app("replica") == state_before.replica
+            until(lambda: self.words() == self.model.words, "the old release has its files back")
         else:
             assert code != 0, output
-            assert REFUSALS[outcome] in output
+            assert re.search(REFUSALS[outcome], output), output
             assert self.state() == state_before
 
         self.check_app()
-        if self.model.server != bind_before:
+        if outcome is Outcome.DONE and self.model.server != bind_before:
             assert words_in(self.ask_app("loaded")) == self.model.server, "the replica started with other files"
 
     def orca(self, checkout, *words):
@@ -259,16 +297,18 @@ class Team:
 
     def check_app(self):
         running = self.model.running
-        assert words_in(self.ask_app("words")) == running.settings | self.model.server
+        assert self.words() == self.model.words
         self.domains.add(running.domain)
         for domain in sorted(self.domains - {running.domain}):
             assert self.request(domain, "words").status == 404, f"{domain} is still served"
 
+    def words(self):
+        return words_in(self.ask_app("words"))
+
     def state(self):
-        """Return what a refused step must leave alone, besides the words that the app reports."""
         revision = self.node.service(f"{self.name}/web")["revision"]
         remembered = self.node.get(f"/v1/projects/{self.name}/variables").json()
-        return revision, remembered, self.ask_app("replica")
+        return State(revision, remembered, self.ask_app("replica"))
 
     def ask_app(self, query):
         response = self.request(self.model.running.domain, query)
@@ -284,7 +324,7 @@ def words_in(report):
     return {path: word for path, word in pairs if word}
 
 
-@pytest.mark.parametrize("seed", range(SEEDS))
+@pytest.mark.parametrize("seed", SEEDS)
 def test_project_runs_what_the_rule_says_or_the_step_changes_nothing(node, tmp_path, request, seed):
     team = Team(node, tmp_path, seed)
     try:
