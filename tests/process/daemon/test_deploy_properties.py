@@ -29,7 +29,7 @@ from tests.support.deploy_rules import (
 from tests.support.images import WEB_IMAGE
 from tests.support.waiting import until
 
-VARIED_SEED = 14614
+VARIED_SEED = 2994
 """Its steps reach most of the rules. After a change to the steps, choose one that does again."""
 SEEDS = (VARIED_SEED, *range(int(os.environ.get("ORCA_DEPLOY_SEEDS", "0"))))
 STEPS = 50
