@@ -7,6 +7,7 @@ sees, through the proxy. `ORCA_DEPLOY_SEEDS` is the number of further seeds.
 import os
 import random
 import re
+from base64 import b64decode
 from dataclasses import dataclass, field
 
 import pytest
@@ -286,6 +287,7 @@ class Team:
             assert self.state() == state_before
 
         self.check_app()
+        assert self.remembered_words() == self.model.latest.remembered
         if outcome is Outcome.DONE and self.model.server != bind_before:
             assert words_in(self.ask_app("loaded")) == self.model.server, "the replica started with other files"
 
@@ -304,6 +306,11 @@ class Team:
 
     def words(self):
         return words_in(self.ask_app("words"))
+
+    def remembered_words(self):
+        """The app shows a wrong one only if a push follows before a checkout replaces it."""
+        files = self.state().remembered["variables"].get("contents", {})
+        return {path: re.search(r"word\d+", b64decode(file["content"]).decode())[0] for path, file in files.items()}
 
     def state(self):
         revision = self.node.service(f"{self.name}/web")["revision"]
