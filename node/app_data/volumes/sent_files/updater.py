@@ -172,7 +172,7 @@ class FileUpdater:
         sent = {}
         for place, blob in latest.items():
             if blob is not None and is_inside(place, directory):
-                with suppress(NotAvailableError):  # the client then sends its files anew
+                with suppress(NotAvailableError):  # the client then sends its files again
                     manifest = await on_disk(encode_manifest, await self._archives.manifest(blob))
                     sent[place.removeprefix(directory).lstrip("/")] = SentBlob(blob=blob, manifest=manifest)
         return sent
