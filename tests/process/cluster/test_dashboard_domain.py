@@ -49,8 +49,8 @@ class Site:
             return self.request(node, "/healthz").text == "ok\n"
         return False
 
-    def deploy(self, settings, command="deploy"):
-        return self.first.cli(command, self.first.file("service.toml", SERVICE + settings))
+    def deploy(self, settings, *options, command="deploy"):
+        return self.first.cli(command, *options, self.first.file("service.toml", SERVICE + settings))
 
 
 @pytest.fixture(scope="module")
@@ -95,7 +95,7 @@ def test_every_node_serves_the_domain_and_requires_a_token(site):
 
 def test_not_even_an_admin_deploys_a_route_for_the_domain(site):
     for command in ("plan", "deploy"):
-        assert "domain of the dashboard" in site.deploy(f'domain = "{DOMAIN}"\npath = "/v1"', command).err
+        assert "domain of the dashboard" in site.deploy(f'domain = "{DOMAIN}"\npath = "/v1"', command=command).err
     assert "domain of the dashboard" in site.first.cli("rollback", "web", "--to", "1").err
 
 
@@ -165,6 +165,6 @@ def test_domain_survives_a_restart_and_is_free_once_it_is_turned_off(site):
 
     assert "no longer served" in site.first.cli("domain", "dashboard", "--off").good().err
 
-    site.deploy(f'domain = "{DOMAIN}"').good()
+    site.deploy(f'domain = "{DOMAIN}"', "--yes").good()
     assert site.first.through_proxy("/", DOMAIN).text == "module\n"
     assert "has no domain" in site.first.cli("domain", "dashboard", "--off").err

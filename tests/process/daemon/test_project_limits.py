@@ -91,7 +91,8 @@ def test_domain_of_another_project_is_denied_until_it_is_shared(node, token, tmp
     node.cli("domain", "unshare", "shop.test").good()
     assert "domain shop.test overlaps: projects blog and shop both serve shop.test" in findings(node)
     deploy(node, "blog", f"{login}\nreplicas = 2", "--token", token).good()
-    deploy(node, "blog", 'domain = "blog.test"', "--token", token).good()
+    moved = node.file("service.toml", service('domain = "blog.test"'))
+    node.cli("--token", token, "deploy", "--yes", "--project", "blog", moved).good()
     assert "another project serves" in node.cli("--token", token, "rollback", "blog/web").err
 
 

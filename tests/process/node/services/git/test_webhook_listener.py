@@ -11,13 +11,15 @@ from consensus.state.commands.base import SCHEMA
 from consensus.state.records import WebhookRecord
 from node.core.proposer import Proposer
 from node.services.git import webhook_deployer
-from node.services.git.fetch_and_deploy import check_source, push_options
+from node.services.git.fetch_and_deploy import CommitOrder, check_source, hook_environment
 from node.services.git.push_receiver import PushReceiver
 from node.services.git.remote_checkout import RemoteCheckout
 from node.services.git.webhook_deployer import WebhookDeployer
 from node.services.git.webhook_listener import WebhookListener
+from node.services.git.webhook_policy import Trigger, has_news
 from orca.cli.git_hook import parse_push_options
-from orca.errors import DeployFailedError, ForbiddenError, InvalidRequestError
+from orca.commit_outcome import CommitOutcome
+from orca.errors import ConflictError, DeployFailedError, ForbiddenError, InvalidRequestError, to_body
 from orca.model.event import EventKind, Severity
 from orca.model.ids import ProjectName, SecretId, WebhookId
 from orca.model.units import WallMs
@@ -86,7 +88,7 @@ async def test_bad_credentials_or_a_failing_disk_fail_one_deploy(
     await nursery.start(webhooks.run)
     for _ in range(2):
         with structlog.testing.capture_logs():  # rendering the traceback would take seconds
-            webhooks.trigger(HOOK.id)
+            webhooks.trigger(HOOK.id, Trigger.RUN)
             kind, message = await told.receive()
         assert kind is EventKind.WEBHOOK_FAILED
         assert said in message
@@ -95,7 +97,9 @@ async def test_bad_credentials_or_a_failing_disk_fail_one_deploy(
 @pytest.mark.parametrize(("prune", "rehearse"), [(False, False), (False, True), (True, True)])
 def test_hook_gets_the_options_of_the_webhook(prune, rehearse):
     hook = replace(HOOK, prune=prune, rehearse=rehearse, directory="apps/a=b")
-    options, directory = parse_push_options(push_options(hook, "abc fix"))
+    order = CommitOrder(commit="abc", ticket=1, tried_files="", has_consent=prune)
+    options, directory = parse_push_options(hook_environment(hook, order, "abc fix"))
+    assert (options.consent is not None) == prune
     assert (options.prune, options.rehearsal is not None) == (prune, rehearse)
     assert (options.note, directory) == ("abc fix", "apps/a=b")
 
@@ -103,16 +107,20 @@ def test_hook_gets_the_options_of_the_webhook(prune, rehearse):
 async def test_poll_tries_each_head_once_and_reports_an_outage_once(tmp_path, monkeypatch):
     world = world_with(replace(HOOK, credentials=None))
     head, deployed, events = "good", [], []
+    errors = {"bad": DeployFailedError("it crashes"), "early": ConflictError("shop is being restored")}
 
     async def read_head(*_):
         if not head:
             raise ForbiddenError("down")
         return head
 
-    async def deploy_commit(_receiver, _hook, _source, commit, *_):
-        deployed.append(commit)
-        if commit == "bad":
-            raise DeployFailedError("it crashes")
+    async def deploy_commit(_receiver, _hook, _source, order, *_):
+        files = order.commit.removesuffix(" with notes")
+        if files == order.tried_files:
+            return CommitOutcome(files=files)
+        deployed.append(order.commit)
+        error = errors.get(files)
+        return CommitOutcome(files=files, is_accepted=files == "bad", error=error and to_body(error))
 
     monkeypatch.setattr(RemoteCheckout, "head", read_head)
     monkeypatch.setattr(webhook_deployer, "deploy_commit", deploy_commit)
@@ -127,21 +135,27 @@ async def test_poll_tries_each_head_once_and_reports_an_outage_once(tmp_path, mo
         events.clear()
         deployed.clear()
         for _ in range(2):
-            if await deployer.has_news(deployer.current(HOOK)):
-                await deployer.deploy(deployer.current(HOOK), is_poll=True)
+            hook = deployer.current(HOOK)
+            if has_news(hook, await deployer.head(hook)):
+                await deployer.deploy(hook, Trigger.CHECK)
         return deployed, events
 
     assert await poll("good") == (["good"], [EventKind.WEBHOOK_DEPLOYED])
     assert await poll("bad") == (["bad"], [EventKind.WEBHOOK_FAILED])
     assert await poll("") == ([], [EventKind.WEBHOOK_FAILED])
     assert await poll("bad") == ([], [])
+    assert await poll("bad with notes") == ([], [])
+    assert deployer.current(HOOK).error == "it crashes"
     assert await poll("good") == (["good"], [EventKind.WEBHOOK_DEPLOYED])
     assert await poll("") == ([], [EventKind.WEBHOOK_FAILED])
     assert await poll("good") == ([], [EventKind.WEBHOOK_DEPLOYED])
 
     world.put(make_spec(project="shop"))
     assert await poll("good") == ([], [])
-    await poll("")
-    assert await poll("good") == ([], [])
-    await deployer.deploy(deployer.current(HOOK), is_poll=False)
-    assert deployed == ["good"]
+    assert await poll("good with notes") == ([], [])
+    await deployer.deploy(deployer.current(HOOK), Trigger.RUN)
+    assert deployed == ["good with notes"]
+
+    assert await poll("early") == (["early", "early"], [EventKind.WEBHOOK_FAILED])
+    del errors["early"]
+    assert await poll("early") == (["early"], [EventKind.WEBHOOK_DEPLOYED])
