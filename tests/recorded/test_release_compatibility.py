@@ -237,6 +237,7 @@ async def test_joiner_is_admitted_unless_it_is_too_old(peer, schema, is_admitted
     request = msgspec.msgpack.encode(msgspec.msgpack.decode(request) | {"schema": schema})
     setting = peer["join", "joiner"].means
     member = Member(at_ms=setting["wall_ms"])
+    member.state.schema = 7  # the cluster still has nodes of 0.6.0
     token = parse_join_token(setting["token"])
     made = CreateJoinToken(
         request_id=RequestId("t"),
