@@ -14,7 +14,8 @@ from node.app_data.pool.file_system import PoolLocation
 from node.app_data.pool.mount_table import read_mounts, unbind
 from node.app_data.pool.space import MIB
 from node.app_data.replication.send_stream.commands import MAGIC, Attribute, Kind, encode_command
-from node.app_data.replication.send_stream.reader import IncrementReader, send_extended_stream, send_kernel_stream
+from node.app_data.replication.send_stream.increment_reader import IncrementReader
+from node.app_data.replication.send_stream.reader import send_extended_stream, send_kernel_stream
 from node.app_data.replication.send_stream.writer import SnapshotWriter
 from orca.errors import ConflictError
 from tests.support.file_operations import RandomOperations, describe, everything_in, flags_of, toggle_flag

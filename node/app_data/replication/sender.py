@@ -20,7 +20,8 @@ from node.app_data.pool.member_record import MemberRecord
 from node.app_data.pool.member_store import MemberStore, UnreadableSnapshotError
 from node.app_data.replication.messages import Increment, Offer, read_inventory
 from node.app_data.replication.record_changes import parent_for, with_taken
-from node.app_data.replication.send_stream.reader import IncrementReader, send_extended_stream
+from node.app_data.replication.send_stream.increment_reader import IncrementReader
+from node.app_data.replication.send_stream.reader import send_extended_stream
 from node.app_data.replication.shipping import Lane, Round, Shipping
 from node.app_data.volumes.transfer.local_volumes import on_disk
 from node.core.stoppable_task import StoppableTask

@@ -1,20 +1,16 @@
 """Read the owner's snapshot as a stream. `send` gets each chunk, none of which is empty. Raises OrcaError."""
 
-import json
 import subprocess
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
 from pathlib import Path
 from typing import TypeAlias
 
 import trio
 
 from node.app_data.pool import btrfs
-from node.app_data.replication.send_stream import increment_process
 from node.app_data.replication.send_stream.commands import InvalidStreamError
 from node.app_data.replication.send_stream.extension import HoleFinder, opening
 from node.app_data.replication.send_stream.file_flags import changed_flags
-from node.app_data.replication.send_stream.resident_process import Pipes, ResidentProcess
 from node.app_data.volumes.transfer.local_volumes import on_disk
 from node.app_data.volumes.transfer.rsync import CHUNK_BYTES, child_process, enlarge_buffer, read_start, run_together
 from orca.errors import ConflictError
@@ -59,36 +55,3 @@ async def send_kernel_stream(snapshot: Path, parent: Path | None, send: Send) ->
         await run_together(forward, lambda: read_start(process.stderr, errors))
         if await process.wait():
             raise btrfs.failure("btrfs send", bytes(errors))
-
-
-class IncrementReader:
-    """Takes a snapshot and reads its whole stream in one step, while `run` runs.
-
-    That takes a process because a call to a hung disk cannot be interrupted, and must not keep the daemon from exiting.
-    """
-
-    def __init__(self) -> None:
-        self._process = ResidentProcess(increment_process.__name__)
-
-    async def run(self) -> None:
-        """Run until cancelled."""
-        await self._process.run()
-
-    async def take_snapshot(self, live: Path, snapshot: Path, parent: Path) -> bytes:
-        """Create `snapshot`, and return the compressed stream from `parent`; nothing if that is too long."""
-        request = json.dumps([str(live), str(snapshot), str(parent)]) + "\n"
-        async with self._process.using() as pipes:
-            with suppress(trio.BrokenResourceError):  # the process has failed, and says why
-                await pipes.stdin.send_all(request.encode())
-            length = await _read_exactly(pipes, increment_process.LENGTH_BYTES)
-            return await _read_exactly(pipes, int.from_bytes(length, "little"))
-
-
-async def _read_exactly(pipes: Pipes, size_bytes: int) -> bytes:
-    received = bytearray()
-    while len(received) < size_bytes:
-        chunk = await pipes.stdout.receive_some(size_bytes - len(received))
-        if not chunk:
-            raise await pipes.failure("btrfs")
-        received += chunk
-    return bytes(received)
