@@ -16,6 +16,8 @@ from node.core.system_calls import copy_range
 
 KIB = 1024
 CHATTR_FLAGS = {"C": 0x800000, "S": 0x8, "d": 0x40, "A": 0x80, "D": 0x10000}
+_COMPRESSION_FLAG = {"c": 0x4}
+"""It changes only how the data is stored, so a standby need not keep it."""
 _GET_FLAGS, _SET_FLAGS, _CLONE_RANGE = 0x80086601, 0x40086602, 0x4020940D
 _NAMES = ("a", "b", "c", "two words", "new\nline", "-x", "o257-9-0", os.fsdecode(b"\xff\xfe"), "n" * 200)
 _MODES = (0o644, 0o600, 0o755, 0o4755, 0o2775, 0o6711, 0o1777, 0)
@@ -48,8 +50,28 @@ def flags_of(path):
 
 
 def toggle_flag(path, letter):
+    bit = (CHATTR_FLAGS | _COMPRESSION_FLAG)[letter]
     with opened(path) as descriptor:
-        fcntl.ioctl(descriptor, _SET_FLAGS, struct.pack("=I", _flag_bits(descriptor) ^ CHATTR_FLAGS[letter]))
+        fcntl.ioctl(descriptor, _SET_FLAGS, struct.pack("=I", _flag_bits(descriptor) ^ bit))
+
+
+def write_at(path, offset, data):
+    with opened(path, os.O_WRONLY) as file:
+        os.pwrite(file, data, offset)
+
+
+def clone_range(source_path, source_offset, target_path, target_offset, length):
+    with opened(source_path) as source, opened(target_path, os.O_WRONLY) as target:
+        fcntl.ioctl(target, _CLONE_RANGE, struct.pack("=qQQQ", source, source_offset, length, target_offset))
+
+
+def acl_with(user, permissions=(7, 7, 5, 7, 0)):
+    """Return an ACL as the value of its extended attribute. `permissions` has one number for each of its entries."""
+    owner, named_user, group, mask, others = 0x01, 0x02, 0x04, 0x10, 0x20
+    acl = struct.pack("<I", 2)
+    for tag, allowed in zip((owner, named_user, group, mask, others), permissions, strict=True):
+        acl += struct.pack("<HHi", tag, allowed, user if tag == named_user else -1)
+    return acl
 
 
 def everything_in(root):
@@ -183,10 +205,9 @@ class RandomOperations:
             assert _libc.fallocate(file, mode, ctypes.c_int64(self._amount()), ctypes.c_int64(self._amount())) == 0
 
     def do_clone(self):
-        with opened(self._file()) as source, opened(self._file(), os.O_WRONLY) as target:
-            offsets = [4 * KIB * self.rng.choice((0, 0, 1, 9)) for _ in range(2)]
-            length = self.rng.choice((0, 4 * KIB, 32 * KIB))
-            fcntl.ioctl(target, _CLONE_RANGE, struct.pack("=qQQQ", source, offsets[0], length, offsets[1]))
+        source_offset, target_offset = (4 * KIB * self.rng.choice((0, 0, 1, 9)) for _ in range(2))
+        length = self.rng.choice((0, 4 * KIB, 32 * KIB))
+        clone_range(self._file(), source_offset, self._file(), target_offset, length)
 
     def do_copy_edit_and_rename(self):
         path = self._file()
@@ -239,10 +260,7 @@ class RandomOperations:
         os.setxattr(self._file(), "security.capability", _BIND_SERVICE_CAPABILITY)
 
     def do_set_acl(self):
-        owner, named_user, group, mask, others = 0x01, 0x02, 0x04, 0x10, 0x20
-        acl = struct.pack("<I", 2)
-        for tag in (owner, named_user, group, mask, others):
-            acl += struct.pack("<HHi", tag, self.rng.randrange(8), self.rng.choice(_IDS) if tag == named_user else -1)
+        acl = acl_with(self.rng.choice(_IDS), self.rng.choices(range(8), k=5))
         if self.rng.random() < 0.5:
             os.setxattr(self._file_or_directory(), "system.posix_acl_access", acl)
         else:

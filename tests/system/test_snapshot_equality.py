@@ -3,7 +3,6 @@
 import os
 import random
 import stat
-import zlib
 from contextlib import asynccontextmanager
 
 import pytest
@@ -14,90 +13,11 @@ from node.app_data.pool.file_system import PoolLocation
 from node.app_data.pool.mount_table import read_mounts, unbind
 from node.app_data.pool.space import MIB
 from node.app_data.replication.send_stream.commands import MAGIC, Attribute, Kind, encode_command
-from node.app_data.replication.send_stream.increment_reader import IncrementReader
-from node.app_data.replication.send_stream.reader import send_extended_stream, send_kernel_stream
-from node.app_data.replication.send_stream.writer import SnapshotWriter
 from orca.errors import ConflictError
-from tests.support.file_operations import RandomOperations, describe, everything_in, flags_of, toggle_flag
+from tests.support.file_operations import RandomOperations, everything_in, flags_of, toggle_flag
+from tests.support.snapshot_copies import Copy, replicating
 
 pytestmark = pytest.mark.medium
-
-
-class Copy:
-    """One node's pool, with its live data and its snapshots."""
-
-    def __init__(self, pool):
-        self.snapshots = pool.root / "snapshots"
-        self.snapshots.mkdir()
-        self.live = pool.root / "live"
-        self.volume = self.live / "volume"
-        self.writer = SnapshotWriter(pool, self.snapshots)
-
-    async def write(self, *chunks):
-        remaining = iter(chunks)
-
-        async def next_chunk():
-            return next(remaining, b"")
-
-        await self.writer.write(next_chunk)
-
-
-class Project:
-    """An owner and a standby. Their snapshots are numbered from 1."""
-
-    def __init__(self, owner, standby):
-        self.owner, self.standby = owner, standby
-        self.newest = self.sent_bytes = self.increment_count = 0
-        self.increments = IncrementReader()
-        subvolumes.create(owner.live, None)
-        owner.volume.mkdir()
-
-    async def stream(self, *, is_extended=True, as_increment=False):
-        """Take a snapshot, and return its chunks. A small one can be read `as_increment` for a journal."""
-        parent = self.owner.snapshots / str(self.newest) if self.newest else None
-        self.newest += 1
-        snapshot, chunks = self.owner.snapshots / str(self.newest), []
-
-        async def send(chunk):
-            chunks.append(chunk)
-
-        if as_increment and parent is not None:
-            stream = await self.increments.take_snapshot(self.owner.live, snapshot, parent)
-            if stream:
-                self.increment_count += 1
-                return [zlib.decompress(stream)]
-        else:
-            await btrfs.run("btrfs", "subvolume", "snapshot", "-r", self.owner.live, snapshot)
-
-        if is_extended:
-            await send_extended_stream(snapshot, parent, self.owner.live, send)
-        else:
-            await send_kernel_stream(snapshot, parent, send)
-        self.sent_bytes = sum(map(len, chunks))
-        return chunks
-
-    async def replicate(self, **options):
-        """Send a snapshot, check that the standby's equals it, and return the standby's volume."""
-        await self.standby.write(*await self.stream(**options))
-        original, copy = (node.snapshots / str(self.newest) / "volume" for node in (self.owner, self.standby))
-        assert differences(describe(original), describe(copy)) == {}
-        return copy
-
-    async def continue_from(self, number, *, on_standby=False):
-        """Make an earlier snapshot the live data, as a restore or a takeover does."""
-        await btrfs.run("btrfs", "subvolume", "delete", self.owner.live)
-        if on_standby:
-            self.owner, self.standby = self.standby, self.owner
-        subvolumes.create(self.owner.live, self.owner.snapshots / str(number))
-
-
-def differences(expected, found):
-    different = dict.fromkeys(expected.keys() ^ found.keys(), "only on one side")
-    for name in expected.keys() & found.keys():
-        for fact, value in expected[name].items():
-            if found[name].get(fact) != value:
-                different[name, fact] = (value, found[name].get(fact))
-    return different
 
 
 @pytest.fixture
@@ -105,13 +25,8 @@ def project(tmp_path):
     @asynccontextmanager
     async def running():
         copies = [Copy(await PoolLocation(tmp_path / name, "", 256 * MIB).open()) for name in ("a", "b")]
-        async with trio.open_nursery() as nursery:
-            for copy in copies:
-                nursery.start_soon(copy.writer.run)
-            project = Project(*copies)
-            nursery.start_soon(project.increments.run)
+        async with replicating(*copies) as project:
             yield project
-            nursery.cancel_scope.cancel()
 
     yield running
     for mount in reversed(read_mounts()):
