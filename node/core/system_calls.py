@@ -6,6 +6,7 @@ are built against a very old one. These functions always use the host's C librar
 
 import ctypes
 import os
+import struct
 from pathlib import Path
 from typing import Final
 
@@ -88,6 +89,17 @@ def open_without_mounts(directory: Path) -> int:
     """Return a descriptor of `directory` as it is beneath the mounts inside it. Raises OSError."""
     flags = _OPEN_TREE_CLONE | os.O_CLOEXEC
     return _checked(_libc.syscall(_SYS_OPEN_TREE, _WORKING_DIRECTORY, os.fsencode(directory), flags))
+
+
+def open_by_handle(mount: int, handle_type: int, handle: bytes, flags: int) -> int:
+    """Open the file with `handle` in the file system of the descriptor `mount`. Raises OSError."""
+    encoded = struct.pack("=Ii", len(handle), handle_type) + handle
+    return _checked(_libc.open_by_handle_at(mount, encoded, flags | os.O_CLOEXEC))
+
+
+def sync_file_system_of(descriptor: int) -> None:
+    """Write a whole file system to disk. Raises OSError, also if a write has failed since `descriptor` was opened."""
+    _checked(_libc.syncfs(descriptor))
 
 
 def _checked(result: int) -> int:

@@ -38,12 +38,6 @@ def sysfs_directory(directory: Path) -> Path | None:
     return Path("/sys/fs/btrfs", str(uuid.UUID(bytes=bytes(info[16:32]))))
 
 
-def sync(descriptor: int) -> None:
-    """Write the whole file system to disk. Fails if a write has failed since `descriptor` was opened."""
-    if _libc.syncfs(descriptor):
-        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
-
-
 def exchange(first: Path, second: Path) -> None:
     """Swap two subvolumes in one step, which a crash either completes or undoes."""
     if _libc.renameat2(_WORKING_DIRECTORY, bytes(first), _WORKING_DIRECTORY, bytes(second), _RENAME_EXCHANGE):

@@ -2,7 +2,7 @@
 
 import sys
 from collections.abc import AsyncGenerator, Callable, Generator
-from contextlib import asynccontextmanager, contextmanager
+from contextlib import asynccontextmanager, contextmanager, nullcontext
 from pathlib import Path
 from typing import Final
 
@@ -18,6 +18,7 @@ from node.app_data.pool.member_record import MemberRecord
 from node.app_data.pool.mount_table import bind_mounts_from, unbind
 from node.app_data.pool.set_aside import SetAsideArea
 from node.app_data.volumes.transfer.local_volumes import on_disk
+from node.core.system_calls import sync_file_system_of
 from node.runtime.volume_directory import write_durably
 from orca import safe_paths
 from orca.child_processes import run_program
@@ -150,7 +151,7 @@ class MemberStore:
 
     def _sync(self) -> None:
         with subvolumes.opened(self.pool.root) as descriptor:
-            btrfs.sync(descriptor)
+            sync_file_system_of(descriptor)
 
     @asynccontextmanager
     async def creating(self, snapshot: SnapshotId) -> AsyncGenerator[Path, None]:
@@ -194,8 +195,8 @@ class MemberStore:
         await self.sync()
         self.pool.space = await on_disk(self.pool.measure)
 
-    async def has_changed(self, *, is_exact: bool) -> bool:
-        """Return whether the live data differs from the newest snapshot.
+    async def has_changed(self, *, is_exact: bool, patch: int = 0) -> bool:
+        """Return whether the live data differs from the newest snapshot, or from the `patch` after it.
 
         Unless `is_exact`, this misses pages that were written while that was taken, and are still only in memory.
         """
@@ -204,23 +205,12 @@ class MemberStore:
             return True
 
         def has_changed() -> bool:
-            live = subvolumes.describe(self.live)
             snapshot = subvolumes.describe(self.path_of(newest))
-            # After a crash, btrfs replays the writes that were synced since its last transaction, and does not count
-            # them in `changed_in`. They would be neither sent to a standby nor set aside.
-            last_write = max(live.changed_in, live.written_in)
-            return last_write > snapshot.created_in or snapshot.parent != live.id
+            transaction = max(snapshot.created_in, patch)
+            return subvolumes.has_changed_since(self.live, snapshot.parent, transaction, is_exact=is_exact)
 
-        def has_changed_exactly() -> bool:
-            if has_changed():
-                return True
-            self._sync()
-            return has_changed()
-
-        if not is_exact:
+        with self.pool.writing() if is_exact else nullcontext():
             return await on_disk(has_changed)
-        with self.pool.writing():
-            return await on_disk(has_changed_exactly)
 
     def find_tampering(self) -> str:
         """Return what has happened to the newest snapshot since it was stored; empty if nothing has. Blocks."""

@@ -10,6 +10,8 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from node.app_data.pool.tree_search import TOP_DIRECTORY
+from node.core.system_calls import open_by_handle, sync_file_system_of
 from orca.model.units import WallMs
 
 _GET_SUBVOL_INFO: Final = 0x81F8943C
@@ -21,7 +23,8 @@ _SEND: Final = 0x40489426
 _SET_RECEIVED_SUBVOL: Final = 0xC0C89425
 _SUBVOL_SETFLAGS: Final = 0x4008941A
 _MAKE_READ_ONLY: Final = 2
-_TOP_DIRECTORY_INODE: Final = 256
+_HANDLE: Final = struct.Struct("=QQI")
+_HANDLE_TYPE: Final = 0x4D
 
 
 class Subvolume(NamedTuple):
@@ -82,6 +85,34 @@ def describe(subvolume: Path) -> Subvolume:
     )
 
 
+def has_changed_since(live: Path, live_id: bytes, transaction: int, *, is_exact: bool = True) -> bool:
+    """Return whether `live` is no longer the subvolume `live_id` as it was committed in `transaction`.
+
+    Unless `is_exact`, this misses pages that are still only in memory.
+    """
+
+    def has_changed() -> bool:
+        found = describe(live)
+        # After a crash, btrfs replays the writes that were synced since its last transaction, and does not count them
+        # in `changed_in`. They would be neither sent to a standby nor set aside.
+        return found.id != live_id or max(found.changed_in, found.written_in) > transaction
+
+    if has_changed():
+        return True
+    if not is_exact:
+        return False
+    with opened(live) as descriptor:
+        sync_file_system_of(descriptor)
+    return has_changed()
+
+
+def open_inode(descriptor: int, inode: int, created_in: int, flags: int) -> int:
+    """Open a file of the subvolume that is open as `descriptor` by its number, and return its descriptor."""
+    subvolume, _ = look_up_inode(descriptor, TOP_DIRECTORY)
+    handle = _HANDLE.pack(inode, subvolume, created_in % 2**32)
+    return open_by_handle(descriptor, _HANDLE_TYPE, handle, flags)
+
+
 def look_up_inode(descriptor: int, inode: int) -> tuple[int, bytes]:
     """Return the number of the subvolume that is open as `descriptor`, and the path of `inode` in it."""
     request = bytearray(struct.pack("=QQ4080x", 0, inode))
@@ -116,7 +147,7 @@ def create(path: Path, source: Path | None, *, is_read_only: bool = False) -> No
 def send(snapshot: Path, parent: Path, output: int) -> None:
     """Write to the descriptor `output` what `btrfs send -p` would: how `snapshot` differs from `parent`."""
     with opened(parent) as descriptor:
-        parent_number, _ = look_up_inode(descriptor, _TOP_DIRECTORY_INODE)
+        parent_number, _ = look_up_inode(descriptor, TOP_DIRECTORY)
 
     # The stream may refer to the parent's data instead of repeating it.
     clone_sources = array.array("Q", [parent_number])

@@ -11,7 +11,7 @@ import msgspec
 import trio
 from msgspec.structs import replace
 
-from node.app_data.pool import btrfs, subvolumes
+from node.app_data.pool import subvolumes
 from node.app_data.pool.member_record import MemberRecord
 from node.app_data.pool.member_store import MemberStore, UnreadableSnapshotError
 from node.app_data.replication.journal import Journal
@@ -21,6 +21,7 @@ from node.app_data.replication.messages import Increment, Offer, Standing, stand
 from node.app_data.replication.record_changes import rejection_of, with_offered_pins, with_received, with_replayed
 from node.app_data.replication.send_stream.writer import SnapshotWriter
 from node.app_data.volumes.transfer.local_volumes import on_disk
+from node.core.system_calls import sync_file_system_of
 from node.core.wakeup import Wakeup
 from node.mesh.chunk_stream import ChunkStream
 from orca.errors import ConflictError, OrcaError
@@ -168,7 +169,7 @@ class Receiver:
                 await self._writer.write(next_chunk)
 
                 def finish() -> subvolumes.Subvolume:
-                    btrfs.sync(descriptor)
+                    sync_file_system_of(descriptor)
                     return subvolumes.describe(path)
 
                 with store.pool.writing():

@@ -1,16 +1,12 @@
-"""Find the files whose `chattr` flags a standby has to set. Every function blocks and raises OSError.
+"""Find the files whose `chattr` flags a standby has to set. Every function blocks and raises OSError."""
 
-This reads btrfs's tree of inodes, in which the kernel skips everything that is older than a given transaction. An
-increment therefore costs as much as has changed, however many files there are.
-"""
-
-import fcntl
-import struct
 from collections.abc import Iterator
+from itertools import islice
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from node.app_data.pool import subvolumes
+from node.app_data.pool.tree_search import LAST_INODE, TOP_DIRECTORY, ItemType, read_inode, search
 
 NO_COPY_ON_WRITE: Final = 0x800000
 COPIED_FLAGS: Final = {
@@ -22,16 +18,8 @@ COPIED_FLAGS: Final = {
 }
 """The flags as btrfs stores them, and as `chattr` sets them. `a` and `i` would make a standby reject later changes."""
 
-_TREE_SEARCH: Final = 0xD0009411
-_REQUEST_BYTES: Final = 4096
-_SEARCH_KEY: Final = struct.Struct("=7Q3I36x")
-_FOUND_COUNT: Final = struct.Struct("=64xI")
-_ITEM_HEADER: Final = struct.Struct("=8xQQII")
-_INODE_ITEM: Final = struct.Struct("<QQ24xI20xQ")
-_INODE_TYPE: Final = 1
-_FIRST_FILE: Final = 257
-_LAST_FILE: Final = 2**64 - 256
-_ANY: Final = 2**64 - 1
+_FIRST_FILE: Final = TOP_DIRECTORY + 1
+_ITEMS_PER_SEARCH: Final = 400
 
 
 class FlagChange(NamedTuple):
@@ -93,28 +81,23 @@ def _compare(number: int, later: int, earlier: int) -> FlagChange | None:
     return FlagChange(number, inode.flags, path)
 
 
-def _inodes(tree: int, first: int = _FIRST_FILE, last: int = _LAST_FILE, *, since: int = 0) -> Iterator[_Inode]:
+def _inodes(tree: int, first: int = _FIRST_FILE, last: int = LAST_INODE, *, since: int = 0) -> Iterator[_Inode]:
     """Yield the inodes from `first` to `last` that have a name. Most of those older than `since` are left out."""
     while first <= last:
-        request = bytearray(_REQUEST_BYTES)
-        _SEARCH_KEY.pack_into(request, 0, 0, first, last, 0, 0, since, _ANY, _INODE_TYPE, _INODE_TYPE, _REQUEST_BYTES)
-        fcntl.ioctl(tree, _TREE_SEARCH, request)
-        (count,) = _FOUND_COUNT.unpack_from(request)
-        if not count:
+        # The names and extents between the inodes are in the result too. A new search skips the rest of a large file's.
+        found = search(tree, (first, ItemType.INODE, 0), (last, ItemType.INODE, 0), since=since)
+        items = list(islice(found, _ITEMS_PER_SEARCH))
+        if not items:
             return
 
-        # The result also has the names and extents between the inodes.
-        position = _SEARCH_KEY.size
-        for _ in range(count):
-            number, _offset, item_type, length = _ITEM_HEADER.unpack_from(request, position)
-            position += _ITEM_HEADER.size
-            if item_type == _INODE_TYPE:
-                created_in, changed_in, links, stored_flags = _INODE_ITEM.unpack_from(request, position)
-                if links:
-                    yield _Inode(number, created_in, changed_in, _as_chattr_flags(stored_flags))
-            position += length
+        for (number, item_type, _offset), item in items:
             first = number + 1
+            if item_type == ItemType.INODE:
+                inode = read_inode(item)
+                if inode.links:
+                    yield _Inode(number, inode.created_in, inode.changed_in, as_chattr_flags(inode.flags))
 
 
-def _as_chattr_flags(stored_flags: int) -> int:
+def as_chattr_flags(stored_flags: int) -> int:
+    """Return the copied flags among those that btrfs stores for an inode."""
     return sum(flag for stored, flag in COPIED_FLAGS.items() if stored_flags & stored) if stored_flags else 0

@@ -1,0 +1,86 @@
+"""Compare the live tree with the one that a snapshot and its patches describe. Blocks, and raises OSError."""
+
+from collections.abc import Iterable
+from itertools import islice
+from typing import NamedTuple, TypeAlias
+
+from node.app_data.pool.tree_search import ANY, LAST_INODE, TOP_DIRECTORY, ItemType, Key, search
+from node.app_data.replication.patches.limits import ITEMS_MAX, Budget
+
+Items: TypeAlias = dict[int, bytes]
+"""Items of one inode and type, by their offset."""
+Edits: TypeAlias = dict[tuple[int, ItemType], dict[int, bytes | None]]
+"""For each inode and type, the items that differ from the snapshot's. None stands for one that was deleted."""
+Span: TypeAlias = tuple[int, int]
+"""The first and the last offset of a range."""
+EVERYTHING: Span = (0, ANY)
+
+
+class Difference(NamedTuple):
+    """The items that only the known tree has, and those that only the live one has. A changed item is in both."""
+
+    removed: Items
+    added: Items
+
+
+class Trees:
+    """The two trees while one patch is made. `live` and `snapshot` are descriptors, and `edits` are those so far.
+
+    It raises NeedsSnapshotError once it has read too much.
+    """
+
+    def __init__(self, live: int, snapshot: int, edits: Edits) -> None:
+        self.live = live
+        self._snapshot = snapshot
+        self._edits = edits
+        self._new_edits: Edits = {}
+        self._budget = Budget(ITEMS_MAX, "metadata")
+
+    def written_after(self, transaction: int) -> list[tuple[Key, bytes]]:
+        """Return the live items that have changed after `transaction`, and the others in their leaves."""
+        return self._read(search(self.live, (TOP_DIRECTORY, 0, 0), (LAST_INODE, 255, ANY), since=transaction + 1))
+
+    def live_items(self, inode: int, item_type: ItemType, span: Span = EVERYTHING) -> Items:
+        """Return items of the live tree."""
+        return self._items_of(self.live, inode, item_type, span)
+
+    def known_items(self, inode: int, item_type: ItemType, span: Span = EVERYTHING) -> Items:
+        """Return items as they were at the last patch."""
+        items = self._items_of(self._snapshot, inode, item_type, span)
+        first, last = span
+        for offset, item in self._edits.get((inode, item_type), {}).items():
+            if item is None:
+                items.pop(offset, None)
+            elif first <= offset <= last:
+                items[offset] = item
+        return items
+
+    def compare(self, inode: int, item_type: ItemType, spans: Iterable[Span] = (EVERYTHING,)) -> Difference:
+        """Return how the items in `spans` have changed, and note that for `accept`."""
+        difference = Difference({}, {})
+        for span in spans:
+            known = self.known_items(inode, item_type, span).items()
+            live = self.live_items(inode, item_type, span).items()
+            difference.removed.update(known - live)
+            difference.added.update(live - known)
+        self.note(inode, item_type, {**dict.fromkeys(difference.removed), **difference.added})
+        return difference
+
+    def note(self, inode: int, item_type: ItemType, edits: dict[int, bytes | None]) -> None:
+        """Note changed items for `accept`."""
+        self._new_edits.setdefault((inode, item_type), {}).update(edits)
+
+    def accept(self) -> None:
+        """Add the changes to the known tree, once their patch is certain to be used."""
+        for subject, edits in self._new_edits.items():
+            self._edits.setdefault(subject, {}).update(edits)
+
+    def _items_of(self, tree: int, inode: int, item_type: ItemType, span: Span) -> Items:
+        first, last = span
+        found = self._read(search(tree, (inode, item_type, first), (inode, item_type, last)))
+        return {key[2]: item for key, item in found}
+
+    def _read(self, items: Iterable[tuple[Key, bytes]]) -> list[tuple[Key, bytes]]:
+        found = list(islice(items, self._budget.remaining))
+        self._budget.spend(len(found) + 1)  # a search that finds nothing takes time too
+        return found
