@@ -20,10 +20,10 @@ class TokenBucket:
         self._tokens -= count
         return True
 
-    def charge(self, now: float) -> None:
-        """Take a token for something that has already happened, or else what is left of one."""
+    def charge(self, now: float, count: int = 1) -> None:
+        """Take `count` tokens for something that has already happened, or else what is left."""
         self._refill(now)
-        self._tokens = max(0.0, self._tokens - 1)
+        self._tokens = max(0.0, self._tokens - count)
 
     def wait_s(self, now: float) -> float:
         """Return the seconds until a token is available."""

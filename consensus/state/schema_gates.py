@@ -55,3 +55,4 @@ class SchemaGate:
 
     HISTORY_AFTER_DEPLOYS: Final = 8  # snapshots outlast a deploy that ends or shortens the history
     SENT_FILES: Final = 8  # every node updates the tracked files that a revision names
+    PATCHES: Final = 8  # standbys apply patches, and every leader counts them in an election

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from orca.model.allocation import DesiredStatus, Health, Phase
 from orca.model.core_api_view import AllocationView, RolloutState, ServicesReply, ServiceView, StatusReply
+from orca.model.failover import WEAR_BYTES_PER_HOUR
 from orca.model.failover_view import FailoverState, FailoverView
 from orca.model.ids import ServiceId
 from orca.model.protection import ProtectionLevel
@@ -21,6 +22,13 @@ R = TypeVar("R", StatusReply, ServicesReply)
 _DOWN: Final = Condition("down", "Down", Tone.BAD)
 _RESTORING: Final = Condition("restoring", "Restoring", Tone.WARN)
 _STOPPED: Final = Condition("stopped", "Stopped", Tone.MUTED)
+_WEAR_LIMITED: Final = (
+    f"held writes are slowed to spare the disks, because confirming them has written over {WEAR_BYTES_PER_HOUR >> 30} "
+    "GiB an hour. Concurrent writes share that cost, so send them in batches or over several connections"
+)
+_WITHOUT_PATCHES: Final = (
+    "held writes are slower until Orca is upgraded, because each takes a snapshot since a standby found a wrong patch"
+)
 _FAILOVER_TONES: Final = {
     FailoverState.DOWN: Tone.BAD,
     FailoverState.UNNEEDED: Tone.MUTED,
@@ -221,4 +229,8 @@ def failover_remarks(view: FailoverView) -> tuple[Remark, ...]:
     remarks = [Remark(text, tone) for text in view.notices]
     if view.delay_problem:
         remarks.append(Remark(view.delay_problem, Tone.WARN))
+    if view.is_wear_limited:
+        remarks.append(Remark(_WEAR_LIMITED, Tone.WARN))
+    if view.distrusts_patches:
+        remarks.append(Remark(_WITHOUT_PATCHES, Tone.WARN))
     return tuple(remarks)

@@ -105,7 +105,8 @@ class FailoverView(_View, frozen=True, kw_only=True):
     Writes that no response waits for are sent every `snapshot_every_s`. `daily_write_bytes` is what snapshots would
     write to the owner's disk in a day, at the recent rate. `delay` says whether replication has recently slowed down or
     failed held responses. `delay_problem` explains that and what to do, unless `problem` has a worse reason. A delay is
-    not among the `concerns`, because it does not reduce the protection.
+    not among the `concerns`, because it does not reduce the protection. Nor does it that the project `is_wear_limited`,
+    which slows its held writes, or that it `distrusts_patches` and takes a snapshot for each.
 
     `protection` is the verdict for users. It is None if nothing is meant to fail over.
     `condition` and `remarks` put all that into words, except in a list of volumes.
@@ -146,6 +147,8 @@ class FailoverView(_View, frozen=True, kw_only=True):
     remarks: tuple[Remark, ...] = ()
     witness_names: tuple[str, ...] = ()
     alone_since_ms: WallMs | None = None
+    is_wear_limited: bool = False
+    distrusts_patches: bool = False
 
     @property
     def members(self) -> tuple[NodeId, ...]:

@@ -76,6 +76,10 @@ class Ledger:
             if directory is None or not is_mounted or directory.record.group.epoch != group.epoch:
                 self._fail("start", f"a replica starts on {machine.node} without the data of epoch {group.epoch}")
 
+    def on_wrong_patch(self, node: NodeId, snapshot: SnapshotId) -> None:
+        """Report that the patches which a standby was to check do not lead to their snapshot."""
+        self._fail("patches", f"on {node}, the patches before {snapshot} differ from it")
+
     def on_whole_copy(self, node: NodeId) -> None:
         """Record that a standby is sent a whole snapshot."""
         self.whole_copies.append(node)
@@ -144,7 +148,7 @@ class Ledger:
         """Give up the writes that this election is allowed to lose."""
         if before.accepts_loss:
             directory = self._directory(after.owner, after)
-            self.acknowledged &= 0 if directory is None else directory.snapshots.get(after.ancestors[-1], 0)
+            self.acknowledged &= 0 if directory is None else directory.contents_at(after.ancestors[-1])
             return
         offered = 0
         for node in (after.owner, *after.guarantors):

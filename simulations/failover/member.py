@@ -31,7 +31,7 @@ class Member:
         self._machine, self.directory, self._peers, self._ledger = machine, directory, peers, ledger
         self._is_in_use = is_in_use
         self.project = directory.record.group.project
-        self.receiver = Receiver(machine, directory)
+        self.receiver = Receiver(machine, directory, ledger)
         self.sender: Sender | None = None
         self.ownership: Ownership | None = None
         self._trial_writes = TrialWrites()
@@ -41,7 +41,8 @@ class Member:
         """Return what it tells the leader."""
         record = self.directory.record
         now = self._machine.plane.world.now
-        own = self.receiver.journal.report(record.report(self._machine.mount), record)
+        live_position = self.directory.live_position()
+        own = self.receiver.journal.report(record.report(self._machine.mount, live_position), record)
         if not record.is_owner:
             own = self.receiver.lease.report(own, record.group, now)
             own = replace(own, is_slow=self._trial_writes.pace.is_slow(now))

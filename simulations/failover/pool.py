@@ -1,5 +1,6 @@
 """A model of volumes and of the btrfs pool. Data is a set of writes, with one bit of an integer for each."""
 
+from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 from typing import Final, TypeAlias
 
@@ -20,9 +21,12 @@ class Volume:
     writes: Writes = 0
     synced: Writes = 0
     is_retired: bool = False
+    transaction: int = 0
+    """The number of the last commit that had any write."""
 
     def sync(self) -> None:
         """Write everything to disk."""
+        self.transaction += self.synced != self.writes
         self.synced = self.writes
 
     def lose_power(self) -> None:
@@ -43,9 +47,12 @@ def as_stream(changed: Writes) -> bytes:
     return changed.to_bytes(changed.bit_length() // 8 + 1, "little")
 
 
-def applied(increment: Increment, parent: Writes) -> Writes:
-    """Return the contents that an increment makes of those of its parent."""
-    return parent ^ int.from_bytes(increment.stream, "little")
+def applied(increments: Iterable[Increment], parent: Writes) -> Writes:
+    """Return the contents that a series of increments makes of those of its parent."""
+    writes = parent
+    for increment in increments:
+        writes ^= int.from_bytes(increment.stream, "little")
+    return writes
 
 
 @dataclass
@@ -70,10 +77,25 @@ class MemberDirectory:
     @property
     def durable(self) -> Writes:
         """What the newest snapshot and the journal would have after a power cut."""
+        contents = dict(self.snapshots)
         writes = self.newest
         for increment in Journal(self.synced_journal).pending(self.record):
-            writes = applied(increment, writes)
+            if increment.parent in contents:
+                writes = applied([increment], contents[increment.parent])
+                contents[increment.snapshot] = writes
         return writes
+
+    def contents_at(self, position: SnapshotId) -> Writes:
+        """Return what the member has at a position that it has reported."""
+        if self.live is not None and position == self.live_position():
+            return self.live.synced
+        return self.snapshots.get(position, 0)
+
+    def live_position(self) -> SnapshotId | None:
+        """Return the patch that equals the live data on disk; None if the newest snapshot does."""
+        if self.live is None or self.live.synced == self.newest:
+            return None
+        return self.record.live_position(self.live.transaction)
 
     def store(self, record: MemberRecord) -> None:
         """Store the record, and delete the snapshots that it does not list."""
@@ -101,7 +123,7 @@ class MemberDirectory:
 
     def image(self) -> "MemberDirectory":
         """Return what an image of the disk would have."""
-        live = None if self.live is None else Volume(self.live.synced, self.live.synced)
+        live = None if self.live is None else replace(self.live, writes=self.live.synced, is_retired=False)
         image = replace(self, snapshots=dict(self.snapshots), live=live, journal=self.synced_journal)
         image.reopen()
         return image

@@ -9,6 +9,7 @@ from node.app_data.replication.lease import GrantedLease
 from node.app_data.replication.messages import Inventory, Offer
 from orca.model.failover import SnapshotId
 from orca.model.ids import NodeId
+from simulations.failover.ledger import Ledger
 from simulations.failover.machine import Machine
 from simulations.failover.pool import MemberDirectory, Writes, applied
 
@@ -18,7 +19,8 @@ INTERRUPTED: Final = "the stream was interrupted"
 class Receiver:
     """Stores what arrives for `directory`. Only the latest offer goes on after its first step."""
 
-    def __init__(self, machine: Machine, directory: MemberDirectory) -> None:
+    def __init__(self, machine: Machine, directory: MemberDirectory, ledger: Ledger) -> None:
+        self._ledger = ledger
         self._machine = machine
         self._directory = directory
         self._current: Offer | None = None
@@ -41,7 +43,7 @@ class Receiver:
         self.interrupt()
         self._current = offer
         self._offered_at = self._machine.plane.world.now
-        record = record_changes.with_offered_pins(record, offer)
+        record = record_changes.with_offered(record, offer)
         if record is not directory.record:
             directory.store(record)
 
@@ -76,10 +78,13 @@ class Receiver:
             self._current = None
             return
         directory.snapshots[offer.snapshot] = changed ^ (0 if parent is None else directory.snapshots[parent])
+        base = directory.snapshots.get(offer.equal_patches[0].parent) if offer.equal_patches else None
+        if base is not None and applied(offer.equal_patches, base) != directory.snapshots[offer.snapshot]:
+            self._ledger.on_wrong_patch(self._machine.node, offer.snapshot)
         directory.store(record_changes.with_received(directory.record, offer, seal=1))
 
     def tick(self) -> None:
-        """Replay one increment, if that is due."""
+        """Replay one snapshot, if that is due."""
         silence_s = self._machine.plane.world.now - self._offered_at
         if not self._is_appending and self.journal.is_replay_due(self._directory.record, silence_s):
             self._current = None  # the driver replays only between offers
@@ -87,9 +92,11 @@ class Receiver:
 
     def _replay_next(self) -> None:
         directory = self._directory
-        increment = self.journal.pending(directory.record)[0]
-        if self._machine.suffers("failing_replay") or increment.parent != directory.record.newest:
+        increments = self.journal.next_replay(directory.record)
+        parent = increments[0].parent
+        is_next = directory.record.newest is not None and increments[0].follows(directory.record.newest)
+        if self._machine.suffers("failing_replay") or not is_next or parent not in directory.snapshots:
             self.journal = self.journal._replace(failure="it cannot be applied")
             return
-        directory.snapshots[increment.snapshot] = applied(increment, directory.newest)
-        directory.store(record_changes.with_replayed(directory.record, increment, seal=1))
+        directory.snapshots[increments[-1].snapshot] = applied(increments, directory.snapshots[parent])
+        directory.store(record_changes.with_replayed(directory.record, increments[-1], seal=1))

@@ -6,15 +6,19 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
+from msgspec.structs import replace
+
+from consensus.state.schema_gates import SchemaGate
 from node.app_data.replication import record_changes
+from node.app_data.replication.lane import Lane, Round
 from node.app_data.replication.messages import Increment, Inventory, Offer
-from node.app_data.replication.shipping import Lane, Round, Shipping
+from node.app_data.replication.shipping import Shipping
 from orca.model.failover import SnapshotId
 from orca.model.ids import NodeId
 from orca.model.units import WallMs
 from simulations.failover.ledger import Ledger
 from simulations.failover.machine import Machine
-from simulations.failover.pool import MemberDirectory, Writes, as_stream
+from simulations.failover.pool import MemberDirectory, Volume, Writes, as_stream
 from simulations.failover.receiver import Receiver
 
 RESPONSE_TIMEOUT_S: Final = 10.0
@@ -22,6 +26,8 @@ SYNC_S: Final = 0.02
 SYNCS_PER_SNAPSHOT: Final = 3
 LARGE_SHARE: Final = 0.1
 """The part of the snapshots whose stream is too large for an increment."""
+UNPATCHABLE_SHARE: Final = 0.2
+"""The part of the changes that no patch describes."""
 _NO_MEMBER: Final = "it has no copy of the project"
 
 
@@ -52,6 +58,7 @@ class Sender:
         self.shipping = Shipping(directory.record, self._world.now)
         self._end_round: Callable[[], None] | None = None
         self._round_ends_at = 0.0
+        self._latest_writes: Writes = 0
         self._attempts: dict[NodeId, _Attempt] = {}
 
     def close(self) -> None:
@@ -87,25 +94,49 @@ class Sender:
                 self._call(attempt, partial(Receiver.on_offer, sender=self._machine.node, offer=offer))
 
     def _begin_round(self) -> Callable[[], None]:
-        """Take a snapshot if one is needed, and return the round's last step."""
+        """Make a patch or take a snapshot if one is needed, and return the round's last step."""
         shipping = self.shipping
         directory = self._directory
+        shipping.may_patch = self._machine.state.schema >= SchemaGate.PATCHES
         tickets = shipping.begin_round(self._world.now)
         at_ms = self._machine.wall()
-        assert directory.live is not None, "only an owner sends"
-        directory.live.sync()
+        live = directory.live
+        assert live is not None, "only an owner sends"
+        live.sync()
 
         previous = directory.record.newest
+        latest = shipping.latest
+        plan = shipping.plan
+        patch = self._patch(live, at_ms) if plan.wants_patch or plan.wants_proof else None
         increment = None
-        if shipping.needs_snapshot or directory.live.writes != directory.newest:
-            increment = self._take_snapshot(directory.live.writes, at_ms)
-            self._round_ends_at = self._world.now + self._machine.write_delay_s(SYNCS_PER_SNAPSHOT)
+        if latest is not None and plan.wants_increment and live.writes == self._latest_writes:
+            position = latest.snapshot
+        elif patch is not None and plan.wants_patch:
+            increment = patch
+            position = patch.snapshot
+            self._round_ends_at = self._world.now + self._machine.write_delay_s()
+        else:
+            if plan.wants_proof and (patch is not None or live.writes == self._latest_writes):
+                shipping.on_patches_equalled(patch, self._world.now)
+            if shipping.needs_snapshot or shipping.has_patches or live.writes != directory.newest:
+                increment = self._take_snapshot(live.writes, at_ms)
+                self._round_ends_at = self._world.now + self._machine.write_delay_s(SYNCS_PER_SNAPSHOT)
+            assert directory.record.newest is not None, "without a snapshot, the data counts as changed"
+            position = directory.record.newest
 
-        record = directory.record
-        assert record.newest is not None, "without a snapshot, the data counts as changed"
-        ended = Round(tickets, record.newest, at_ms, at_ms)
-        keeps_previous = record.history.entry_of(previous) is not None
+        self._latest_writes = live.writes
+        ended = Round(tickets, position, at_ms, None if position.is_patch else at_ms)
+        keeps_previous = directory.record.history.entry_of(previous) is not None
         return lambda: shipping.end_round(ended, self._world.now, increment, keeps_previous=keeps_previous)
+
+    def _patch(self, live: Volume, at_ms: WallMs) -> Increment | None:
+        """Return the patch after the latest round; None if nothing has changed, or if it takes a snapshot."""
+        latest = self.shipping.latest
+        if latest is None or live.writes == self._latest_writes or self._machine.rng.happens(UNPATCHABLE_SHARE):
+            return None
+        snapshot = replace(latest.snapshot, patch=live.transaction)
+        stream = as_stream(live.writes ^ self._latest_writes)
+        return Increment(snapshot=snapshot, parent=latest.snapshot, stream=stream, data_at_ms=at_ms)
 
     def _take_snapshot(self, writes: Writes, at_ms: WallMs) -> Increment | None:
         shipping = self.shipping
@@ -117,7 +148,7 @@ class Sender:
         record = directory.record
         record = record_changes.with_taken(record, snapshot, at_ms, shipping.holdings(), shipping.in_use(), at_ms)
 
-        if not shipping.wants_increment or parent is None or self._machine.rng.happens(LARGE_SHARE):
+        if not shipping.plan.wants_increment or parent is None or self._machine.rng.happens(LARGE_SHARE):
             directory.store(record)
             return None
         directory.store_later(record)

@@ -18,8 +18,9 @@ from node.app_data.pool.member_record import MemberRecord
 from node.app_data.pool_members.start_gate import StartGate
 from node.app_data.replication import lease, record_changes
 from node.app_data.replication.journal import Journal
+from node.app_data.replication.lane import Round
 from node.app_data.replication.messages import Increment, Offer
-from node.app_data.replication.shipping import Round, Shipping
+from node.app_data.replication.shipping import Shipping
 from node.app_data.volumes.transfer.ownership_fence import OwnershipFence
 from orca.model.failover import CopyReport, WriteHold
 from orca.model.ids import AllocationId, NodeId
@@ -29,6 +30,7 @@ from simulations.mutations.nodes import NodeBug
 from simulations.mutations.postgres import ElectsTheFirstToReport, IgnoresPositions
 
 _end_round: Final = Shipping.end_round
+_next_replay: Final = Journal.next_replay
 _report_journal: Final = Journal.report
 _rejection_of: Final = record_changes.rejection_of
 _with_received: Final = record_changes.with_received
@@ -207,6 +209,16 @@ class ConfirmsBeforeTheSync:
         receiver._is_appending = False  # noqa: SLF001
 
 
+class ReplaysOnlyTheLastPatch:
+    """Leaves out the patches between a snapshot and the last one."""
+
+    @staticmethod
+    def put(journal: Journal, record: MemberRecord) -> tuple[Increment, ...]:
+        """Keep the first one for its parent, and the last one."""
+        increments = _next_replay(journal, record)
+        return increments[:1] + increments[1:][-1:]
+
+
 class ForgetsAnUnrecordedSnapshot:
     """Lets an owner that restarts go on from the last snapshot in its stored record."""
 
@@ -245,6 +257,7 @@ BUGS: Final = (
     NodeBug(part=KeepsEverySnapshot, place=MemberRecord, name="thinned", put=KeepsEverySnapshot.put),
     NodeBug(part=ReportsBeforeTheReplay, place=Journal, name="report", put=ReportsBeforeTheReplay.put),
     NodeBug(part=GivesUpAFailedReplay, place=Journal, name="report", put=GivesUpAFailedReplay.put),
+    NodeBug(part=ReplaysOnlyTheLastPatch, place=Journal, name="next_replay", put=ReplaysOnlyTheLastPatch.put),
     NodeBug(part=ConfirmsBeforeTheSync, place=Receiver, name="sync", put=ConfirmsBeforeTheSync.put),
     NodeBug(
         part=ForgetsAnUnrecordedSnapshot, place=MemberRecord, name="with_found", put=ForgetsAnUnrecordedSnapshot.put

@@ -42,6 +42,10 @@ _DELAYS: Final = {
     "within hold_timeout. Check the standbys, their disks and the network to them",
 }
 """These have no figures, because an alert is reported again whenever its text changes."""
+_WRONG_PATCH: Final = (
+    "patches differed from their snapshot ({}). No data is lost, and each held write now takes a snapshot, which is "
+    "slower. This is a fault in Orca: report it with the owner's kernel version"
+)
 
 
 def uses_failover(state: ClusterState) -> bool:
@@ -122,6 +126,8 @@ class _GroupStatus:
             can_confirm=can_confirm,
             snapshot_every_s=group.settings.snapshot_every_s,
             daily_write_bytes=0 if own is None else own.daily_write_bytes,
+            is_wear_limited=own is not None and own.is_wear_limited,
+            distrusts_patches=own is not None and own.distrusts_patches,
             delay=delay,
             delay_problem=_describe_delay(delay, state) if can_confirm else "",
             successor=group.successor,
@@ -304,6 +310,8 @@ class _GroupStatus:
         for node, report in self._reports.items():
             if report.was_damaged and report.fault is not CopyFault.DAMAGED:
                 yield f"the copy on {self._names([node])} was damaged and has been replaced; check that node's disk"
+            if report.wrong_patch:
+                yield f"on {self._names([node])}, {_WRONG_PATCH.format(report.wrong_patch)}"
         for node in group.members:
             site = self._situation.places.sites.get(node)
             if site is not None and site.facts.pool is not None and site.facts.pool.warning:

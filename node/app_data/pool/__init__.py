@@ -6,7 +6,7 @@ Each such project has a *group* in the cluster's state. The nodes of the group a
     <pool>/<project>-<group>/live/<volume>        the owner's data, mounted over the volume's usual place
     <pool>/<project>-<group>/snapshots/<epoch>-<number>
     <pool>/<project>-<group>/copy.json            the member's record: the group's version and the complete snapshots
-    <pool>/<project>-<group>/journal              a standby's last seconds of writes, until a snapshot has them
+    <pool>/<project>-<group>/journal              a standby's last seconds of writes; beside the pool if that is a file
     <pool>/backups/<name>/<volume>                a snapshot while a backup reads it
     <pool>/reserve-for-<purpose>                  space that `reserve` holds back for the way out of a full pool
     <pool>/set-aside/<name>/<volume>              data that is no longer current, until a user deletes it
@@ -17,7 +17,7 @@ Each such project has a *group* in the cluster's state. The nodes of the group a
 - `volume_changes` copies volumes into the pool and out of it, and `volume_mounts` puts them in their places.
 - `set_aside` keeps data that would otherwise be lost. It lists every case in which that happens.
 - `backup_snapshots` serves backups, and `preview_budgets` limits the space of previews with `quotas`.
-- `btrfs`, `subvolumes`, `mount_table` and `content_digest` are the calls to the kernel and to other programs.
+- `btrfs`, `subvolumes`, `tree_search`, `mount_table` and `content_digest` call the kernel and other programs.
 
 `history` and `replication` build on this package, and `pool_members` runs all three. It imports none of them.
 """

@@ -14,18 +14,18 @@ class DiskWear:
     """Averages the writes of the last ten minutes."""
 
     def __init__(self) -> None:
-        self._total_bytes = 0
+        self.total_bytes = 0
         self._totals: deque[tuple[float, int]] = deque(maxlen=PERIODS_KEPT + 1)
         """The time and the total at the beginning of each period."""
 
     def add(self, size_bytes: int) -> None:
         """Count bytes that were written."""
-        self._total_bytes += size_bytes
+        self.total_bytes += size_bytes
 
     def daily_bytes(self, now: float) -> int:
         """Return the estimate with two significant digits, or 0 if it is negligible. Call it regularly."""
         if not self._totals or now - self._totals[-1][0] >= PERIOD_S:
-            self._totals.append((now, self._total_bytes))
+            self._totals.append((now, self.total_bytes))
 
         first_at, first_bytes = self._totals[0]
         last_at, last_bytes = self._totals[-1]

@@ -34,6 +34,7 @@ from orca.model.units import Bytes, format_bytes
 LABEL: Final = "orca-pool"
 HUNG_S: Final = 15.0
 SHRINK_RETRY_S: Final = 60.0
+JOURNAL: Final = "journal"
 _FILE: Final = "pool.img"
 _SECTOR_BYTES: Final = 512
 _FLUSH_OPTION: Final = "flushoncommit"
@@ -216,6 +217,12 @@ class Pool:
         self._pending_writes = 0
         self._progress = ""
         self._progress_at = 0.0
+
+    def journal_of(self, member_directory: Path) -> Path:
+        """Return where a member's journal is. A synced write beside the pool's file costs a fraction of one in it."""
+        if self._file is None:
+            return member_directory / JOURNAL
+        return self._file.with_name(f"{member_directory.name}.{JOURNAL}")
 
     async def prepare(self) -> None:
         """Set the options of the mount and of its loop device, and finish an interrupted growth."""

@@ -12,6 +12,7 @@ from node.app_data.pool.history_record import History
 from orca.model.failover import NO_SNAPSHOT, CopyFault, CopyReport, SnapshotId
 from orca.model.ids import NodeId
 from orca.model.units import WallMs
+from orca.version import VERSION
 
 Holdings = Mapping[NodeId, tuple[SnapshotId, ...]]
 """The snapshots that each member has."""
@@ -52,6 +53,13 @@ class MemberRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
     """The volumes whose usual places still have the files that were copied into the pool."""
     history: History = History()
     restored: Restored | None = None
+    wrong_patch_in: str = ""
+    """The release of Orca in which a member has found that patches differed from a snapshot."""
+
+    @property
+    def trusts_patches(self) -> bool:
+        """Whether patches may confirm writes. After a wrong one, only another release gets a new chance."""
+        return self.wrong_patch_in != VERSION
 
     @property
     def is_owner(self) -> bool:
@@ -167,6 +175,27 @@ class MemberRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
             return self
         return replace(self, snapshots=(*self.snapshots, snapshot), seal=0)
 
+    def with_wrong_patch(self, release: str) -> "MemberRecord":
+        """Return the record with what another member says about a wrong patch."""
+        return replace(self, wrong_patch_in=release) if release == VERSION and self.trusts_patches else self
+
+    def live_position(self, changed_in: int) -> SnapshotId | None:
+        """Return the patch that equals the owner's live data, which last changed in the transaction `changed_in`.
+
+        Every patch is committed before it is sent, so a reboot keeps it. This position shows that in an election. An
+        owner whose disk was restored has an earlier transaction or snapshot than its standbys, and loses as it must.
+        """
+        if not self.has_live or self.newest is None or self.newest.epoch != self.group.epoch:
+            return None
+        return replace(self.newest, patch=changed_in)
+
+    def patch_included_in(self, group: FailoverGroup) -> int:
+        """Return the owner's last patch after its newest snapshot that `group`, a later version, has; 0 if none."""
+        for ancestor in group.ancestors:
+            if ancestor.epoch == self.group.epoch and ancestor.base == self.newest:
+                return ancestor.patch
+        return 0
+
     def with_current(self, snapshot: SnapshotId | None, until_ms: WallMs | None) -> "MemberRecord":
         """Return the record with the knowledge that `snapshot` still had everything at `until_ms`."""
         return replace(self, history=self.history.with_current(snapshot, until_ms))
@@ -181,6 +210,8 @@ class MemberRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
         """Keep only the newest snapshot, the history, those in use, and the parents of the next increments."""
         others = {node: held for node, held in holdings.items() if node != self.node and node in self.group.members}
         kept = {self.newest, *in_use, *self.history.snapshots}
+        if self.newest is not None:  # the owner's next increment builds on its own snapshot, not on a patch
+            kept.add(self.newest.base)
         for held in map(set, others.values()):
             common = [snapshot for snapshot in self.snapshots if snapshot in held]
             # The last may never have arrived there, or be left behind by a takeover. Without a second parent, that
@@ -190,8 +221,8 @@ class MemberRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
         snapshots = tuple(snapshot for snapshot in self.snapshots if snapshot in kept)
         return replace(self, snapshots=snapshots, holdings=others)
 
-    def report(self, mount: str) -> CopyReport:
-        """Return the part of the member's report that follows from the record alone."""
+    def report(self, mount: str, live_position: SnapshotId | None = None) -> CopyReport:
+        """Return the part of the member's report that follows from the record, and from its `live_position`."""
         fault = CopyFault.DAMAGED if self.damage else CopyFault.NONE
         problem = self.damage
         if self.is_owner and not self.has_live and self.live_source(mount) is None:
@@ -199,6 +230,9 @@ class MemberRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
             problem = "its pool does not have the current data"
 
         final = self.position if self.group.phase is FailoverPhase.ELECTING else None
+        # In a switchover the successor has everything, and must not lose to a later change that no replica has made.
+        if final is not None and live_position is not None and self.has_live and not self.group.is_switching_over:
+            final = max(final, live_position)
         return CopyReport(
             group=self.group.id,
             version=self.group.version,

@@ -1,5 +1,6 @@
 """A member's directory in the pool: its record, its snapshots and the owner's live data. Raises ConflictError."""
 
+import re
 import sys
 from collections.abc import AsyncGenerator, Callable, Generator
 from contextlib import asynccontextmanager, contextmanager, nullcontext
@@ -31,6 +32,7 @@ CLEAN_AT_ONCE_MIN: Final = 5
 
 Until it has, each of them makes the next snapshot slower, and hundreds pile up under steady writes.
 """
+_SNAPSHOT_NAME: Final = re.compile(r"[0-9]+(-[0-9]+){1,2}")
 
 
 class UnreadableSnapshotError(ConflictError):
@@ -67,6 +69,7 @@ class MemberStore:
         self.live = self.directory / "live"
         self.replacement = self.directory / "replacement"
         self.snapshots = self.directory / "snapshots"
+        self.journal = pool.journal_of(self.directory)
         self.wear = DiskWear()
         self.removing = trio.Lock()
         """Held while files are deleted, because `rm` fails if another one deletes what it is reading."""
@@ -76,10 +79,11 @@ class MemberStore:
         self._measured_from_bytes = 0
         self._claimed: set[Path] = set()
         """The snapshots that are being created or deleted."""
+        self._kept: list[Path] = []
 
     def path_of(self, snapshot: SnapshotId) -> Path:
         """Return where a snapshot is."""
-        return self.snapshots / f"{snapshot.epoch}-{snapshot.number}"
+        return self.snapshots / snapshot.name
 
     async def create(self) -> None:
         """Create the directory and store the first record."""
@@ -90,6 +94,7 @@ class MemberStore:
         if orphan is not None:
             await self.set_snapshot_aside(orphan, "lost the record of its snapshots on this node; the newest of them")
 
+        await on_disk(self.journal.unlink, missing_ok=True)  # it may have outlasted an earlier pool
         await on_disk(write_durably, self.directory / RECORD, msgspec.json.encode(self.record))
         await self.sync()
 
@@ -97,9 +102,8 @@ class MemberStore:
         """Return the newest snapshot that was completed, whatever the record says. Blocks."""
         complete = []
         for path in self.snapshots.glob("*"):
-            epoch, _, number = path.name.partition("-")
-            if epoch.isdecimal() and number.isdecimal() and subvolumes.describe(path).is_read_only:
-                complete.append(SnapshotId(int(epoch), int(number)))
+            if _SNAPSHOT_NAME.fullmatch(path.name) and subvolumes.describe(path).is_read_only:
+                complete.append(SnapshotId(*map(int, path.name.split("-"))))
         return max(complete, default=None)
 
     async def update(self, change: Callable[[MemberRecord], MemberRecord]) -> None:
@@ -170,11 +174,20 @@ class MemberStore:
         finally:
             self._claimed.discard(path)
 
+    @contextmanager
+    def keeping(self, *paths: Path) -> Generator[None, None, None]:
+        """Keep snapshots during the block, whatever the record says. For one caller at a time."""
+        self._kept = list(paths)
+        try:
+            yield
+        finally:
+            self._kept = []
+
     async def collect_garbage(self) -> None:
         """Delete the snapshots that the record does not list, all at once."""
         present = await on_disk(lambda: set(self.snapshots.iterdir()))
         listed = {*self.record.snapshots, *self._on_disk.snapshots}  # a crash brings back the record on disk
-        garbage = present - self._claimed - set(map(self.path_of, listed))
+        garbage = present.difference(self._claimed, self._kept, map(self.path_of, listed))
         if not garbage:
             return
 
@@ -211,6 +224,16 @@ class MemberStore:
 
         with self.pool.writing() if is_exact else nullcontext():
             return await on_disk(has_changed)
+
+    def find_live_position(self) -> SnapshotId | None:
+        """Return the patch that equals the owner's live data; None if the newest snapshot does. Blocks."""
+        record = self.record
+        if not record.has_live or record.newest is None:
+            return None
+        live = subvolumes.describe(self.live)
+        snapshot = subvolumes.describe(self.path_of(record.newest))
+        is_continued = snapshot.parent == live.id and live.changed_in > snapshot.created_in
+        return record.live_position(live.changed_in) if is_continued else None
 
     def find_tampering(self) -> str:
         """Return what has happened to the newest snapshot since it was stored; empty if nothing has. Blocks."""
@@ -295,6 +318,7 @@ class MemberStore:
         await self.collect_garbage()
         await self.delete_replacement()
         async with self.removing, self._lock:  # a record that is being written again would stay behind
+            await on_disk(self.journal.unlink, missing_ok=True)
             await on_disk(safe_paths.remove, self.directory)
 
 

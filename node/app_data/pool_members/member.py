@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from consensus.failover.ownership import is_versioned_in
 from consensus.state.failover_records import FailoverGroup, FailoverPhase
+from consensus.state.schema_gates import SchemaGate
 from consensus.state.update_queries import running_update
 from node.app_data.history.keeper import HistoryKeeper
 from node.app_data.pool import subvolumes
@@ -68,6 +69,8 @@ class Member:
         self._send_failure = ""
         self._send_failure_until = 0.0
         self._is_checked = False
+        self._live_position: SnapshotId | None = None
+        """How far the owner's live data had passed its newest snapshot when it last stopped sending."""
         self._delays = RecentDelays()
         self._trial_writes = TrialWrites()
 
@@ -80,7 +83,7 @@ class Member:
         if not (self._is_checked or failure):
             return None
 
-        own = self.receiver.journal.report(record.report(pool.mount), record)
+        own = self.receiver.journal.report(record.report(pool.mount, self._live_position), record)
         if not record.is_owner:
             own = self.receiver.lease.report(own, record.group, now)
             own = replace(own, is_slow=self._trial_writes.pace.is_slow(now))
@@ -93,12 +96,13 @@ class Member:
             own = replace(own, fault=CopyFault.FULL, problem=FULL)
         if self.receiver.was_damaged:
             own = replace(own, was_damaged=True)
+        own = replace(own, wrong_patch=self.receiver.proofs.recent_difference(now))
 
         if self.ownership is not None:
             own = self.ownership.report(own, now)
         if self.sender is not None:
             own = self.sender.shipping.report(own, now, self._context.clock.wall())
-            own = replace(own, delay=self._delays.worst(now))
+            own = replace(own, delay=self._delays.worst(now), distrusts_patches=not record.trusts_patches)
             if self.sender.has_nested_subvolumes:
                 own = replace(own, problem=NESTED)
         return own
@@ -252,6 +256,7 @@ class Member:
 
         source = record.live_source(store.pool.mount)
         if source is not None:
+            self._live_position = None
             await store.make_live(source)
             await store.update(lambda record: replace(record, has_live=True, seal=0))
         self._start_tasks(nursery)
@@ -279,7 +284,18 @@ class Member:
 
         if not store.record.has_live:
             await self.receiver.check_intact()
+        await self._find_live_position()
         self._is_checked = True
+
+    async def _find_live_position(self) -> None:
+        position = None
+        if self.sender is None and self._knows_patches():
+            with suppress(ConflictError):  # then its snapshot counts, and a standby with patches wins an election
+                position = await on_disk(self.store.find_live_position)
+        self._live_position = position
+
+    def _knows_patches(self) -> bool:
+        return self._context.state.schema >= SchemaGate.PATCHES
 
     async def _adopt(self, group: FailoverGroup) -> None:
         """Store a later version of the group, after ending what it no longer allows."""
@@ -305,6 +321,7 @@ class Member:
             reason = DIVERGED if may_have_diverged else "went on from earlier data than this node had; its copy"
             await store.set_snapshot_aside(before.newest, reason)
 
+        await self._find_live_position()
         await store.update(lambda record: record.adopted(group))
         if self.sender is not None:
             await self.sender.adopt(group)
@@ -321,7 +338,7 @@ class Member:
         await self.mounts.vacate()
         has_no_writers = record.group.is_switching_over or record.group.mount != store.pool.mount
         if has_no_writers and record.is_included_in(group):
-            has_changed = await store.has_changed(is_exact=True)
+            has_changed = await store.has_changed(is_exact=True, patch=record.patch_included_in(group))
             if not has_changed:
                 await store.delete_live()
                 return
@@ -364,7 +381,7 @@ class Member:
         """Start those of the owner's tasks that the record allows."""
         store = self.store
         if self.sender is None and store.record.may_send(store.pool.mount):
-            self.sender = Sender(store, self._context.mesh, self._context.clock, self._progress)
+            self.sender = Sender(store, self._context.mesh, self._context.clock, self._progress, self._knows_patches)
             self._sending = StoppableTask(nursery, self.sender.run)
 
         if self.ownership is None and store.record.may_serve(store.pool.mount):

@@ -1,7 +1,7 @@
 """The rules of a standby's journal, with which it confirms writes before it has stored their snapshot. No I/O.
 
 Storing a snapshot takes several btrfs transactions, and appending its stream to a file takes one sync. So the owner
-sends the streams of small snapshots as *increments*, each of which builds on the one before. After 1.5 s it also
+sends its patches, and the streams of small snapshots, as *increments*. Each builds on the one before. After 2 s it also
 has the standby store a snapshot that includes them, which makes them obsolete. Until then they are *pending*.
 
 A standby *replays* pending increments, by storing their snapshots, if its owner falls silent or an election begins.
@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from consensus.state.failover_records import FailoverPhase
 from node.app_data.pool.member_record import MemberRecord
+from node.app_data.replication.increments import following
 from node.app_data.replication.messages import Increment, Inventory, Offer
 from orca.model.failover import CopyFault, CopyReport, SnapshotId
 
@@ -41,11 +42,17 @@ class Journal(NamedTuple):
         newest = record.newest
         if newest is None:
             return ()
-        return tuple(
-            increment
-            for increment in self.increments
-            if increment.snapshot.epoch == record.group.epoch and increment.snapshot > newest
-        )
+        later = following(self.increments, newest)
+        # A journal never mixes epochs, because the first increments of one replace all that it had.
+        return later if later and later[0].snapshot.epoch == record.group.epoch else ()
+
+    def next_replay(self, record: MemberRecord) -> tuple[Increment, ...]:
+        """Return what makes the next snapshot of a replay: the increment of a snapshot, or all the last patches."""
+        pending = self.pending(record)
+        for increment in pending:
+            if not increment.snapshot.is_patch:
+                return (increment,)
+        return pending
 
     def end(self, record: MemberRecord) -> SnapshotId | None:
         """Return the snapshot of the last pending increment."""
@@ -65,11 +72,11 @@ class Journal(NamedTuple):
         if position is None:
             return ()
 
-        added = tuple(increment for increment in offer.increments if increment.snapshot > position)
-        size_bytes = sum(len(increment.stream) for increment in (*pending, *added))
-        if not added or added[0].parent != position or size_bytes > PENDING_BYTES_MAX:
+        added = following(offer.increments, position)
+        if not added or not added[0].follows(position):
             return ()
-        return added
+        size_bytes = sum(len(increment.stream) for increment in (*pending, *added))
+        return added if size_bytes <= PENDING_BYTES_MAX else ()
 
     def inventory(self, record: MemberRecord, *, has_room: bool) -> Inventory:
         """Return a standby's response to an offer that it accepts."""
@@ -79,6 +86,7 @@ class Journal(NamedTuple):
             verified_at_ms=record.verified_at_ms,
             journal_end=self.end(record),
             is_journal_open=self.is_open(record, has_room=has_room),
+            wrong_patch_in=record.wrong_patch_in,
         )
 
     def is_replay_due(self, record: MemberRecord, silence_s: float) -> bool:

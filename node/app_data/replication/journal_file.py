@@ -7,23 +7,31 @@ from typing import Final
 import msgspec
 
 from node.app_data.replication.messages import Increment
+from node.runtime.volume_directory import write_durably
 from node.store.raft_log_records import STEP_BYTES, VERSION, check_tail, encode_record, read_records
 from orca.atomic_files import sync_directory
 from orca.errors import ConflictError
 
-NAME: Final = "journal"
 _INCREMENTS: Final = 1
 """The only kind of record. It has the increments of one offer."""
 _decoder: Final = msgspec.msgpack.Decoder(tuple[Increment, ...])
 
 
 class JournalFile:
-    """The journal in the `directory` of a member of the group `group_id`. Raises OSError."""
+    """The journal of a member of the group `group_id`. Raises OSError."""
 
-    def __init__(self, directory: Path, group_id: str) -> None:
-        self._path = directory / NAME
+    def __init__(self, path: Path, group_id: str) -> None:
+        self._path = path
         self._id = group_id.encode()
         self._is_directory_synced = False
+
+    def move_from(self, earlier: Path) -> None:
+        """Take over the file at `earlier`, if there is one. Releases up to 0.6.0 kept every journal in the pool."""
+        if earlier == self._path or not earlier.exists():
+            return
+        write_durably(self._path, earlier.read_bytes())
+        earlier.unlink()
+        sync_directory(earlier.parent)  # if it came back after a crash, it would replace later increments
 
     def read(self) -> tuple[Increment, ...]:
         """Return its increments. Raises ConflictError if some are lost.

@@ -15,6 +15,7 @@ from orca.model.units import WallMs
 class Increment(msgspec.Struct, frozen=True, kw_only=True):
     """The whole `stream` that turns `parent` into `snapshot`, in zlib's format. The times are those of an `Offer`.
 
+    If `snapshot` is a patch, the stream has only the commands that change files (`patches`).
     A standby stores it in its journal, so its fields are a stored format.
     """
 
@@ -23,6 +24,10 @@ class Increment(msgspec.Struct, frozen=True, kw_only=True):
     stream: bytes
     data_at_ms: WallMs
     taken_at_ms: WallMs | None = None
+
+    def follows(self, position: SnapshotId) -> bool:
+        """Return whether it continues data at `position`. That of a snapshot also has the patches before it."""
+        return self.parent == (position if self.snapshot.is_patch else position.base)
 
 
 class Offer(msgspec.Struct, frozen=True, kw_only=True):
@@ -33,7 +38,10 @@ class Offer(msgspec.Struct, frozen=True, kw_only=True):
     The snapshot has nothing from after `taken_at_ms`, and `pins` are those of the owner's history.
 
     If the standby `may_journal`, it is enough that its journal ends with the snapshot. The `increments` lead there.
-    `mount` is that of the ownership.
+    `mount` is that of the ownership. A patch is offered only in that way, and no stream follows.
+
+    `equal_patches` must lead from an earlier snapshot to the very data of this one, which the standby is to check.
+    `wrong_patch_in` passes on that field of a member's record, here and in the response.
 
     With `is_comparison`, the digest of a snapshot that both have follows instead.
     """
@@ -51,6 +59,8 @@ class Offer(msgspec.Struct, frozen=True, kw_only=True):
     may_journal: bool = False
     increments: tuple[Increment, ...] = ()
     mount: str = ""
+    equal_patches: tuple[Increment, ...] = ()
+    wrong_patch_in: str = ""
 
 
 class Inventory(msgspec.Struct, frozen=True, kw_only=True):
@@ -68,6 +78,7 @@ class Inventory(msgspec.Struct, frozen=True, kw_only=True):
     journal_end: SnapshotId | None = None
     is_journal_open: bool = False
     lease_s: float = 0.0
+    wrong_patch_in: str = ""
 
 
 class Standing(enum.Enum):
@@ -75,6 +86,8 @@ class Standing(enum.Enum):
 
     BEHIND = enum.auto()
     """It waits for the snapshot's stream."""
+    NEEDS_SNAPSHOT = enum.auto()
+    """Its journal has not taken the offered patch."""
     JOURNALLED = enum.auto()
     STORED = enum.auto()
     DAMAGED = enum.auto()
@@ -92,7 +105,7 @@ def standing_of(inventory: Inventory, offered: SnapshotId, *, may_journal: bool)
         return Standing.STORED if offered in inventory.snapshots else Standing.DAMAGED
     if may_journal and inventory.is_journal_open and inventory.journal_end == offered:
         return Standing.JOURNALLED
-    return Standing.BEHIND
+    return Standing.NEEDS_SNAPSHOT if offered.is_patch else Standing.BEHIND
 
 
 read_offer: Final = reader(msgspec.msgpack.Decoder(Offer), "snapshot offer")

@@ -2,7 +2,6 @@
 
 import math
 import os
-import zlib
 from collections.abc import Awaitable, Callable
 from contextlib import nullcontext, suppress
 from typing import Final
@@ -12,13 +11,16 @@ import trio
 from msgspec.structs import replace
 
 from node.app_data.pool import subvolumes
+from node.app_data.pool.file_system import JOURNAL
 from node.app_data.pool.member_record import MemberRecord
 from node.app_data.pool.member_store import MemberStore, UnreadableSnapshotError
 from node.app_data.replication.journal import Journal
 from node.app_data.replication.journal_file import JournalFile
 from node.app_data.replication.lease import GrantedLease
 from node.app_data.replication.messages import Increment, Offer, Standing, standing_of
-from node.app_data.replication.record_changes import rejection_of, with_offered_pins, with_received, with_replayed
+from node.app_data.replication.patches.proof import PatchProofs
+from node.app_data.replication.record_changes import rejection_of, with_offered, with_received, with_replayed
+from node.app_data.replication.replay_stream import stream_of
 from node.app_data.replication.send_stream.writer import SnapshotWriter
 from node.app_data.volumes.transfer.local_volumes import on_disk
 from node.core.system_calls import sync_file_system_of
@@ -44,12 +46,13 @@ class Receiver:
         self._store = store
         self._changed = changed
         self._writer = SnapshotWriter(store.pool, store.snapshots)
+        self.proofs = PatchProofs(store, self._writer, changed)
         self._current = trio.CancelScope()
         self._lock = trio.Lock()
         self.lease = GrantedLease(trio.current_time())
         self.journal = Journal()
         """It is complete once `check_intact` has returned."""
-        self._journal_file = JournalFile(store.directory, store.record.group.id)
+        self._journal_file = JournalFile(store.journal, store.record.group.id)
         self._is_journal_read = False
         self._reading_journal = trio.Lock()
         self._journal_grew = Wakeup()
@@ -73,6 +76,7 @@ class Receiver:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._writer.run)
             nursery.start_soon(self._replay_when_due)
+            nursery.start_soon(self.proofs.run)
 
     def interrupt(self) -> None:
         """Abandon the snapshot that is arriving."""
@@ -95,13 +99,14 @@ class Receiver:
 
     async def _serve(self, offer: Offer, stream: ChunkStream) -> None:
         await self.check_intact()
-        await self._store.update(lambda record: with_offered_pins(record, offer))
+        await self._store.update(lambda record: with_offered(record, offer))
         await self._append(offer, stream)
         standing = await self._respond(offer, stream)
         if standing is Standing.BEHIND:
             await self._receive(offer, stream)
             standing = await self._respond(offer, stream)
             await self._clear_journal()
+            self.proofs.request(offer.equal_patches, offer.snapshot)
 
         if standing in {Standing.JOURNALLED, Standing.STORED}:
             self._current_until_ms[offer.snapshot] = offer.data_at_ms
@@ -193,6 +198,7 @@ class Receiver:
     async def _read_journal(self) -> None:
         if self._is_journal_read:  # an offer and the member's own check can both get here
             return
+        await on_disk(self._journal_file.move_from, self._store.directory / JOURNAL)
         try:
             increments = await on_disk(self._journal_file.read)
         except ConflictError as error:
@@ -245,33 +251,29 @@ class Receiver:
         async with self._lock:
             try:
                 await self.check_intact()
-                for increment in self.journal.pending(self._store.record):
-                    await self._replay(increment)
+                while increments := self.journal.next_replay(self._store.record):
+                    await self._replay(increments)
             except OrcaError as error:
                 self.journal = self.journal._replace(failure=error.message)
             await self._clear_journal()
         self._changed()
 
-    async def _replay(self, increment: Increment) -> None:
-        try:
-            stream = zlib.decompress(increment.stream)
-        except zlib.error as error:
-            raise ConflictError(f"its stream is invalid: {error}") from error
-        chunks = iter((stream, b""))
-
-        async def next_chunk() -> bytes:
-            return next(chunks)
+    async def _replay(self, increments: tuple[Increment, ...]) -> None:
+        """Store the snapshot that `increments` lead to."""
 
         def check_is_next(record: MemberRecord) -> None:
-            if record.damage or record.newest != increment.parent or record.group.epoch != increment.snapshot.epoch:
+            is_next = record.newest is not None and increments[0].follows(record.newest)
+            if record.damage or not is_next or record.group.epoch != increments[0].snapshot.epoch:
                 raise ConflictError("it does not continue the newest snapshot")
 
         def with_snapshot(record: MemberRecord, seal: int) -> MemberRecord:
             check_is_next(record)
-            return with_replayed(record, increment, seal)
+            return with_replayed(record, increments[-1], seal)
 
         check_is_next(self._store.record)
-        await self._store_snapshot(increment.snapshot, next_chunk, with_snapshot)
+        snapshot = increments[-1].snapshot
+        next_chunk = await stream_of(self._store, increments, snapshot.name)
+        await self._store_snapshot(snapshot, next_chunk, with_snapshot)
 
     # Comparisons.
 

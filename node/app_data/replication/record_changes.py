@@ -104,8 +104,12 @@ def with_replayed(record: MemberRecord, increment: Increment, seal: int) -> Memb
     return added.thinned(record.holdings, record.holdings.get(record.group.owner, ()))
 
 
-def with_offered_pins(record: MemberRecord, offer: Offer) -> MemberRecord:
-    """Return a standby's record with the owner's pins. Those of a snapshot that is yet to arrive are stored with it."""
+def with_offered(record: MemberRecord, offer: Offer) -> MemberRecord:
+    """Return a standby's record with the owner's pins, and its knowledge of a wrong patch.
+
+    The pins of a snapshot that is yet to arrive are stored with it.
+    """
+    record = record.with_wrong_patch(offer.wrong_patch_in)
     if offer.pins == record.history.pins:
         return record
     pins = [pin for pin in offer.pins if record.newest is not None and pin.snapshot <= record.newest]

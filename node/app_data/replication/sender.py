@@ -1,4 +1,4 @@
-"""Take the owner's snapshots and send them to its standbys, as `shipping` decides.
+"""Run the owner's `rounds`, and send their results to its standbys, as `shipping` decides.
 
 A snapshot has one reader at a time. `btrfs send` drops what it has sent from the page cache, and on kernels with large
 folios it zeroes those pages first. A second sender then sends the zeros as data, and neither program reports an error.
@@ -15,15 +15,14 @@ import trio
 from msgspec.structs import replace
 
 from consensus.state.failover_records import FailoverGroup
-from node.app_data.pool import btrfs, subvolumes
 from node.app_data.pool.member_record import MemberRecord
 from node.app_data.pool.member_store import MemberStore, UnreadableSnapshotError
-from node.app_data.replication.messages import Increment, Offer, read_inventory
-from node.app_data.replication.record_changes import parent_for, with_taken
-from node.app_data.replication.send_stream.increment_reader import IncrementReader
+from node.app_data.replication.lane import Lane
+from node.app_data.replication.messages import Offer, read_inventory
+from node.app_data.replication.record_changes import parent_for
+from node.app_data.replication.rounds import LeasedData, Rounds
 from node.app_data.replication.send_stream.reader import send_extended_stream
-from node.app_data.replication.shipping import Lane, Round, Shipping
-from node.app_data.volumes.transfer.local_volumes import on_disk
+from node.app_data.replication.shipping import Shipping
 from node.core.stoppable_task import StoppableTask
 from node.core.wakeup import Wakeup
 from node.mesh.chunk_stream import ChunkStream
@@ -33,7 +32,6 @@ from orca.clock_rng_ids import Clock
 from orca.errors import ConflictError, NodeUnreachableError, OrcaError
 from orca.model.failover import SnapshotId
 from orca.model.ids import NodeId
-from orca.model.units import WallMs
 
 RESPONSE_TIMEOUT_S: Final = 10.0
 STALL_TIMEOUT_S: Final = 600.0
@@ -48,31 +46,33 @@ NESTED: Final = "a volume contains a btrfs subvolume, which snapshots leave out;
 
 
 class Sender:
-    """Runs the rounds and the offers while this node may send. It notifies `progress` when `shipping` has changed."""
+    """Runs the rounds and the offers while this node may send. It notifies `progress` when `shipping` has changed.
 
-    def __init__(self, store: MemberStore, mesh: Mesh, clock: Clock, progress: Wakeup) -> None:
+    `may_patch` returns whether every node of the cluster knows patches.
+    """
+
+    def __init__(
+        self, store: MemberStore, mesh: Mesh, clock: Clock, progress: Wakeup, may_patch: Callable[[], bool]
+    ) -> None:
         self._store = store
         self._mesh = mesh
         self._clock = clock
         self._progress = progress
         self.shipping = Shipping(store.record, trio.current_time())
+        self._rounds = Rounds(store, self.shipping, clock, may_patch)
         self.failure = ""
         """Why no snapshot can be taken."""
-        self.has_nested_subvolumes = False
-        self._is_settled = False
-        """Whether the last round found no change. Until one does, a cheap check could miss writes in memory."""
         self._tasks: dict[NodeId, StoppableTask] = {}
         self._rejections: dict[NodeId, int] = {}
         """How many increments in a row each standby could not apply."""
         self._being_read: set[SnapshotId] = set()
-        self._increments = IncrementReader()
         self._increment_added = Wakeup()
         self._lanes_changed = Wakeup()
 
     async def run(self) -> None:
         """Run until cancelled."""
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._increments.run)
+            nursery.start_soon(self._rounds.run)
             nursery.start_soon(self._take_snapshots)
             nursery.start_soon(self._make_milestones)
             while True:
@@ -124,10 +124,18 @@ class Sender:
         """Return when data last moved towards the confirmation of a new ticket."""
         return -math.inf if self.has_nested_subvolumes else self.shipping.progress_at(now)
 
+    @property
+    def has_nested_subvolumes(self) -> bool:
+        """Whether the live data has parts that no snapshot would have."""
+        return self._rounds.has_nested_subvolumes
+
     def with_current(self, record: MemberRecord) -> MemberRecord:
         """Return `record` with the last time at which its newest snapshot was found to have everything."""
-        latest = self.shipping.latest
-        return record if latest is None else record.with_current(latest.snapshot, latest.data_at_ms)
+        return self._rounds.with_current(record)
+
+    def leased(self) -> LeasedData | None:
+        """Return the data that a standby's lease confirms for as long as it is unchanged, if there is any."""
+        return self._rounds.leased(trio.current_time())
 
     async def _sleep_until(self, due_at: Callable[[float], float], changed: Wakeup) -> None:
         """Sleep until the time that `due_at` returns. `changed` is notified whenever that may have become earlier."""
@@ -145,12 +153,14 @@ class Sender:
             await self._sleep_until(self.shipping.next_round_at, self._progress)
             before = self._outcome()
             try:
-                await self._run_round()
+                await self._rounds.run_one()
                 self.failure = ""
             except OrcaError as error:
                 self.shipping.on_round_failed()
                 self.failure = f"cannot take a snapshot: {error.message}"
 
+            if self.shipping.next_milestone_at() < math.inf:
+                self._increment_added.notify()
             if self._outcome() != before:
                 self._progress.notify()
             if self.failure or self.has_nested_subvolumes:
@@ -160,65 +170,6 @@ class Sender:
         """Return what other tasks wait for. The time of a round is left out, so that an idle owner wakes none."""
         latest = self.shipping.latest
         return self.failure if latest is None else (self.failure, latest.tickets, latest.snapshot)
-
-    async def _run_round(self) -> None:
-        shipping = self.shipping
-        store = self._store
-        is_exact = shipping.has_new_tickets or not self._is_settled
-        tickets = shipping.begin_round(trio.current_time())
-        began_ms = self._clock.wall()
-
-        needs_snapshot = shipping.needs_snapshot
-        if not needs_snapshot:
-            needs_snapshot = await store.has_changed(is_exact=is_exact)
-        self._is_settled = not needs_snapshot
-        previous = store.record.newest
-        increment = await self._take_snapshot(began_ms) if needs_snapshot else None
-
-        # A snapshot lacks what was written to a nested subvolume, so such a round must confirm no new ticket.
-        # Creating or deleting one is a change of the live data.
-        if needs_snapshot or previous is None or not shipping.is_latest(previous):
-            self.has_nested_subvolumes = await on_disk(subvolumes.has_nested_subvolumes, store.live)
-        if self.has_nested_subvolumes:
-            tickets = 0 if shipping.latest is None else shipping.latest.tickets
-
-        record = store.record
-        assert record.newest is not None, "without a snapshot, the data counts as changed"
-        entry = record.history.entry_of(record.newest)
-        ended = Round(tickets, record.newest, began_ms, None if entry is None else entry.at_ms)
-        keeps_previous = record.history.entry_of(previous) is not None
-        shipping.end_round(ended, trio.current_time(), increment, keeps_previous=keeps_previous)
-        if increment is not None:
-            self._increment_added.notify()
-
-    async def _take_snapshot(self, began_ms: WallMs) -> Increment | None:
-        """Add a snapshot to the record. Return its increment if that is wanted, and small enough."""
-        store = self._store
-        parent = store.record.newest
-        snapshot = store.record.next_snapshot()
-        async with store.creating(snapshot) as path:
-            stream = b""
-            with store.pool.writing(), store.measuring_wear():
-                if self.shipping.wants_increment and parent is not None:
-                    stream = await self._increments.take_snapshot(store.live, path, store.path_of(parent))
-                else:
-                    await btrfs.run("btrfs", "subvolume", "snapshot", "-r", store.live, path)
-
-            has_volumes = store.record.group.volumes or store.record.group.closed_ids
-            taken_at_ms = WallMs(self._clock.wall() + 1) if has_volumes else None
-            with_snapshot = partial(self._with_taken, snapshot, began_ms, taken_at_ms)
-            if parent is None or not stream:
-                await store.update(with_snapshot)
-                return None
-            await store.update_later(with_snapshot)  # the snapshot itself is on disk, and is found after a crash
-        return Increment(snapshot=snapshot, parent=parent, stream=stream, data_at_ms=began_ms, taken_at_ms=taken_at_ms)
-
-    def _with_taken(
-        self, snapshot: SnapshotId, began_ms: WallMs, taken_at_ms: WallMs | None, record: MemberRecord
-    ) -> MemberRecord:
-        # A full pool keeps no parents for the standbys that do not follow.
-        holdings = self.shipping.holdings(only_following=self._store.pool.space.is_full)
-        return with_taken(self.with_current(record), snapshot, began_ms, holdings, self.shipping.in_use(), taken_at_ms)
 
     async def _make_milestones(self) -> None:
         while True:
@@ -250,6 +201,8 @@ class Sender:
                 await stream.send(msgspec.msgpack.encode(offer))
                 inventory = read_inventory(await stream.receive(), node)
                 wants_data = self.shipping.on_inventory(node, inventory, trio.current_time())
+                if inventory.wrong_patch_in != self._store.record.wrong_patch_in:
+                    await self._store.update(lambda record: record.with_wrong_patch(inventory.wrong_patch_in))
                 if not wants_data:
                     return
 

@@ -6,151 +6,71 @@ synchronous standby responds to an offer of that snapshot. Even an unchanged one
 also proves that no other owner has been elected. One response is enough for that, so the standby that last responded
 first is asked at once, and the others only if it is late. None is asked if one's `lease` proves the same.
 
-A standby need not store every snapshot: most reach only its `journal`, as increments. The others are *milestones*. A
+Where only responses wait, a round tries to end with one of the `patches` instead. That counts as a snapshot here, but
+reaches a standby only through its `journal`. A standby that cannot use its journal waits for the next real snapshot.
+
+A standby need not store every snapshot: a small one reaches only its journal too. The others are *milestones*. A
 standby stores the last milestone before it gets later increments. So the members that keep up have the same snapshots,
 as parents and in their history. A snapshot is a milestone if it is large, if no response waits for it, if a caller
 needs it stored, if the owner's history keeps it, or if the journals have become old or long.
 """
 
 import math
-from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
 from consensus.state.failover_records import FailoverGroup, FailoverPhase
 from node.app_data.pool.member_record import MemberRecord
+from node.app_data.replication.gathering import Gathering
+from node.app_data.replication.increments import Increments, PatchAttempts, following
+from node.app_data.replication.lane import Lane, Round
 from node.app_data.replication.messages import Increment, Inventory, Offer, Standing, standing_of
 from node.app_data.replication.pace import Pace
+from node.app_data.replication.wear_limit import WearLimit
 from orca.backoff import Backoff
 from orca.model.failover import CopyFault, CopyReport, SnapshotId
 from orca.model.ids import NodeId
 from orca.model.units import WallMs
-from orca.token_bucket import TokenBucket
 
 HISTORY_CHECK_S: Final = 10.0
 """The least time between looks for writes without a standby, when snapshots only serve the history."""
 HEARTBEAT_S: Final = 15.0
 """The time between offers while nothing changes."""
-SNAPSHOTS_PER_S: Final = 25.0
-"""The sustained limit, so that a flood of requests cannot saturate the disk. They share the rounds instead."""
-JOURNAL_S: Final = 1.5
-JOURNAL_BYTES: Final = 4 * 2**20
-"""The age and the size of the increments at which the latest snapshot becomes a milestone.
-
-Nobody has applied an increment yet, so this limits what a takeover has to replay, and what depends on that working.
-"""
+PROOF_EVERY_S: Final = 60.0
+"""The least time between two snapshots with which the standbys check the patches before them."""
+PROOF_WAIT_S: Final = 0.05
+"""How long such a snapshot waits for a ticket. The client that holds it is not writing, so a patch can equal it."""
 OVERLAP_AFTER_S: Final = 1.0
 """How long new tickets wait for the previous round to be confirmed."""
 ASK_OTHERS_AFTER_S: Final = 0.05
 """How long one standby has to confirm an unchanged snapshot, before the others are asked too."""
 RENEW_AFTER_S: Final = 0.5
 """The age at which a lease that is in use is renewed, so that no response has to wait for that."""
-GATHER_GAP_S: Final = 0.04
-GATHER_S: Final = 0.3
-"""While several tickets wait, a round waits for more until there is such a gap between them, or for this long.
-
-A snapshot delays the app's own syncs, so an app that has a queue of requests finishes it sooner with fewer rounds.
-"""
 RETRY: Final = Backoff(first_s=0.1, max_s=2.0)
 HOPELESS_AFTER_FAILURES: Final = 3
 """After so many failures in a row, data that reaches a standby no longer counts as progress."""
 BEHIND_MS: Final = 5_000
-STILL_S: Final = 5.0
-"""An offer stands still after this time without progress."""
 ROUND_LATE_S: Final = 2.0
-OFFER_LATE_S: Final = 3.0
-"""With little data, a round and an offer are late after these times (`pace`). Clients wait for both."""
+"""With little data, a round is late after this time (`pace`). Clients wait for it."""
 DISK_BYTES_PER_S: Final = 512 * 2**10
 """A round may take longer while the disk moves this much. Then it is busy with the project's own data.
 
 That may be gigabytes, as for a dump or a backup. A takeover would not help, because the work would move too.
 """
-STREAM_BYTES_PER_S: Final = 64 * 2**10
-"""The same for an offer. A stream is small for what it costs a standby if it creates or deletes many files."""
 SLOW: Final = "it takes seconds to confirm each write"
 
 
-class Round(NamedTuple):
-    """`snapshot` has everything that was written before `data_at_ms`, and before ticket number `tickets` was taken.
+class RoundPlan(NamedTuple):
+    """How a round describes a change: as a patch if that is wanted and possible, or else as a snapshot.
 
-    It has nothing from after `taken_at_ms`, which is None unless it belongs in a history.
+    If it `wants_proof`, it makes a last patch and then a snapshot. `equal_patches` are set if those had the same data.
     """
 
-    tickets: int
-    snapshot: SnapshotId
-    data_at_ms: WallMs
-    taken_at_ms: WallMs | None = None
-
-
-@dataclass(kw_only=True)
-class Lane:
-    """The owner's knowledge of one standby."""
-
-    holdings: tuple[SnapshotId, ...] = ()
-    requested: tuple[SnapshotId, ...] = ()
-    """The snapshot whose data it has asked for. It may have stored that without its response arriving."""
-    acknowledged: Round | None = None
-    stored: Round | None = None
-    """The last acknowledged round whose snapshot it has stored, and not only in its journal."""
-    sending: Round | None = None
-    may_journal: bool = False
-    """Whether the journal is enough for the round that is being sent."""
-    is_journal_open: bool = False
-    has_applied_increment: bool = False
-    """Whether it has stored this owner's last stream on top of a parent, which shows that a replay would work."""
-    comparing: SnapshotId | None = None
-    offered_at: float = -math.inf
-    lease_until: float = -math.inf
-    needs_renewal: bool = False
-    heard_at: float = -math.inf
-    progress_at: float = -math.inf
-    """When it last took a part of a stream."""
-    is_delivered: bool = False
-    """Whether it has taken the whole stream of the last offer. Its own node notices if storing that hangs."""
-    retry_at: float = -math.inf
-    failures: int = 0
-    failure: str = ""
-    lacks_since_ms: WallMs | None = None
-    """When the live data was last known to equal the standby's; None while it has the latest snapshot."""
-    verified_at_ms: WallMs | None = None
-    pace: Pace = field(default_factory=lambda: Pace(OFFER_LATE_S, STREAM_BYTES_PER_S))
-    has_sent_data: bool = False
-    """Whether the last offer had increments or a stream."""
-
-    @property
-    def has_journal(self) -> bool:
-        """Whether it may confirm writes from its journal."""
-        return self.is_journal_open and self.has_applied_increment
-
-    def is_stuck(self, now: float) -> bool:
-        """Return whether its offers fail, stand still or are slow. A retry proves itself by succeeding or going on."""
-        if self.pace.is_slow(now):
-            return True
-        if self.sending is None or now - self.offered_at < STILL_S:
-            return self.failures > 0
-        return not self.is_delivered and now - self.progress_at >= STILL_S
-
-    def on_data_sent(self, size_bytes: int) -> None:
-        """Record that the present offer has taken some data to it."""
-        self.has_sent_data = True
-        self.pace.on_data(size_bytes)
-
-    def acknowledge(self, offered: Round, lease_s: float) -> None:
-        """Record that it has the snapshot of the last offer, and the lease that it has granted with its response."""
-        # The previous lease may have covered later rounds while the offer was on its way.
-        known = self.acknowledged
-        if known is None or known.snapshot != offered.snapshot or known.tickets <= offered.tickets:
-            self.acknowledged = offered
-        self.lease_until = self.offered_at + lease_s  # the response may have been delayed for any time
-
-    def on_stream_answered(self, parent: SnapshotId | None) -> None:
-        """Record that `Shipping.on_inventory` has had the response to a stream, which built on `parent`."""
-        self.has_applied_increment = parent is not None and not self.failures
-
-    def has_stored(self, wanted: Round) -> bool:
-        """Return whether it has stored the snapshot of a round, or a later one."""
-        return self.stored is not None and self.stored.snapshot >= wanted.snapshot
+    wants_patch: bool = False
+    wants_increment: bool = False
+    wants_proof: bool = False
+    equal_patches: tuple[Increment, ...] = ()
 
 
 class Shipping:
@@ -163,15 +83,19 @@ class Shipping:
         self.lanes = {node: Lane(holdings=record.holdings.get(node) or assumed) for node in record.group.standbys}
         self.latest: Round | None = None
         self.milestone: Round | None = None
-        self._increments: list[Increment] = []
-        """The increments from the milestone to the latest snapshot."""
-        self._increments_since = math.inf
+        self._increments = Increments()
+        self._equal_patches: tuple[Increment, ...] = ()
+        """The patches that the standbys are to check against the milestone."""
+        self._proof_due_at = -math.inf
+        self._patch_attempts = PatchAttempts()
+        self.may_patch = False
+        """Whether the cluster and the member's record allow patches. The driver sets it before each round."""
         # The history lacks a snapshot that was found after a crash.
         is_in_history = not record.history.entries or record.history.entry_of(record.newest) is not None
         self.needs_snapshot = record.newest is None or record.newest.epoch != record.group.epoch or not is_in_history
         """Whether the next round takes a snapshot even if nothing has changed."""
-        self.wants_increment = False
-        """Whether the round that has begun should end with an increment."""
+        self.plan = RoundPlan()
+        """What the round that has begun should do."""
         self.is_outdated = False
         """Whether a standby has a later snapshot than this node, whose disk must have been restored."""
         self._tickets = 1
@@ -190,9 +114,8 @@ class Shipping:
         """That of the rounds."""
         self._moved_bytes: int | None = None
         self._created_at = now
-        self._waiting_since: list[float] = []
-        """When the first and the last ticket since the last round began were taken."""
-        self._budget = TokenBucket(SNAPSHOTS_PER_S, 2 * SNAPSHOTS_PER_S, now)
+        self._gathering = Gathering()
+        self._wear_limit = WearLimit(now)
 
     def adopt(self, group: FailoverGroup) -> None:
         """Count the standbys of `group` from now on, and find out when one has all that came before."""
@@ -211,7 +134,7 @@ class Shipping:
             self._storing_ticket = self._tickets
         if not (may_journal and may_use_lease):
             self._asking_ticket = self._tickets
-        self._waiting_since = [*self._waiting_since[:1], now]
+        self._gathering.on_ticket(now)
         return self._tickets
 
     def is_confirmed(self, ticket: int) -> bool:
@@ -253,12 +176,14 @@ class Shipping:
         if self.is_outdated:
             return math.inf
         if not (self.has_new_tickets or self.needs_snapshot):
-            return self._began_at + self._check_interval_s()
+            proof_wait_s = PROOF_WAIT_S if self._is_proof_due(now) else 0.0
+            return min(self._began_at + self._check_interval_s(), self._patches_end_at() + proof_wait_s)
 
         free_at = -math.inf
-        if self.latest is not None and not self.is_confirmed(self.latest.tickets):
+        is_unconfirmed = self.latest is not None and not self.is_confirmed(self.latest.tickets)
+        if is_unconfirmed and not (self.has_patches and not self._can_use_patches()):
             free_at = self._began_at + OVERLAP_AFTER_S
-        return max(now + self._budget.wait_s(now), free_at, self._gathered_at())
+        return max(self._wear_limit.next_round_at, free_at, self._gathering.ends_at())
 
     def _check_interval_s(self) -> float:
         """Return the time between looks for writes that no response waits for."""
@@ -267,26 +192,58 @@ class Shipping:
             return settings.snapshot_every_s
         return max(HISTORY_CHECK_S, settings.snapshot_every_s) if settings.history.keep_s else math.inf
 
-    def _gathered_at(self) -> float:
-        match self._waiting_since:
-            case [first, last] if self._has_changed:
-                return min(first + GATHER_S, last + GATHER_GAP_S)
-            case _:
-                return -math.inf
-
     def begin_round(self, now: float) -> int:
-        """Return the last ticket that the round covers.
+        """Choose the `plan`, and return the last ticket that the round covers.
 
         Call it before looking at the data. A ticket that is taken later may be for a write that the snapshot misses.
         """
+        self.plan = self._plan(now)
+        self._began_at = now
+        self._pace.begin(now)
+        self._gathering.on_round_begun(now)
+        return self._tickets
+
+    def _plan(self, now: float) -> RoundPlan:
+        if now >= self._patches_end_at():
+            return RoundPlan(wants_proof=self._is_proof_due(now))
+
         covered = 0 if self.latest is None else self.latest.tickets
         is_only_for_responses = self.has_new_tickets and self._storing_ticket <= covered
         has_journal = any(lane.has_journal for lane in self.lanes.values())
-        self.wants_increment = is_only_for_responses and has_journal and not self.needs_snapshot
-        self._began_at = now
-        self._pace.begin(now)
-        self._waiting_since = []
-        return self._tickets
+        if not is_only_for_responses or not has_journal or self.needs_snapshot:
+            return RoundPlan(wants_proof=self._is_proof_due(now))
+        return RoundPlan(wants_patch=self._can_use_patches() and self._patch_attempts.is_due(), wants_increment=True)
+
+    def _can_use_patches(self) -> bool:
+        """Return whether a patch could confirm writes."""
+        if not self.may_patch or self.group.phase is not FailoverPhase.SERVING:
+            return False
+        return any(lane.has_journal for node, lane in self.lanes.items() if node in self.group.synchronous)
+
+    def _patches_end_at(self) -> float:
+        """Return when a snapshot has to replace the patches; never unless the latest round has ended with one."""
+        if not self.has_patches:
+            return math.inf
+        return self._increments.due_at if self._can_use_patches() else -math.inf
+
+    def _is_proof_due(self, now: float) -> bool:
+        """Return whether to check the present patches. A standby can only if it has stored their snapshot."""
+        is_provable = self.has_patches and self._increments.kept[0].snapshot.is_patch
+        return is_provable and self._can_use_patches() and now >= self._proof_due_at
+
+    @property
+    def has_patches(self) -> bool:
+        """Whether the latest round has ended with a patch."""
+        return self.latest is not None and self.latest.snapshot.is_patch
+
+    def on_patches_equalled(self, closing: Increment | None, now: float) -> None:
+        """Record that the round's snapshot has the very data of its patches, the last of which may be `closing`."""
+        self.plan = self.plan._replace(equal_patches=(*self._increments.kept, *filter(None, [closing])))
+        self._proof_due_at = now + PROOF_EVERY_S
+
+    def on_written(self, size_bytes: int, now: float) -> None:
+        """Record what the round has written to the disk."""
+        self._wear_limit.on_round(size_bytes, self._began_at, now)
 
     def on_disk_activity(self, moved_bytes: int) -> None:
         """Record how much the pool's disk has read and written in all. Call it regularly."""
@@ -306,8 +263,8 @@ class Shipping:
         self.latest = ended
         self._has_changed = previous is None or previous.snapshot != ended.snapshot
         self._pace.end(now, has_written=self._has_changed)
-        if not self._has_changed:
-            if not self.wants_increment:
+        if previous is not None and not self._has_changed:
+            if not self.plan.wants_increment:
                 self._set_milestone(ended)
             for lane in self.lanes.values():
                 if self._is_covered_by_lease(lane, ended):
@@ -315,19 +272,28 @@ class Shipping:
                     lane.needs_renewal = self._began_at >= lane.offered_at + RENEW_AFTER_S
             return
 
-        self._budget.charge(self._began_at)
+        self._patch_attempts.on_change_found(was_tried=self.plan.wants_patch, is_patch=ended.snapshot.is_patch)
+        if self.group.is_asynchronous:
+            self._gathering.on_writes_confirmed(now)
         for lane in self.lanes.values():
             lane.lacks_since_ms = lane.lacks_since_ms or (previous or ended).data_at_ms
 
-        if increment is None or previous is None or increment.parent != previous.snapshot:
+        if increment is None or previous is None or not increment.follows(previous.snapshot):
+            assert not ended.snapshot.is_patch, "a patch continues the latest round"
             self.needs_snapshot = False
             self._set_milestone(ended)
-            return
-        size_bytes = sum(len(earlier.stream) for earlier in self._increments) + len(increment.stream)
-        if keeps_previous or size_bytes > JOURNAL_BYTES:
+        else:
+            self._add_increment(increment, previous, ended, keeps_previous=keeps_previous)
+
+    def _add_increment(self, increment: Increment, previous: Round, ended: Round, *, keeps_previous: bool) -> None:
+        assert self.milestone is not None, "the first round is a milestone"
+        must_store_parent = keeps_previous and increment.parent != self.milestone.snapshot
+        if not increment.snapshot.is_patch and (must_store_parent or not self._increments.has_room_for(increment)):
+            if previous.snapshot.is_patch:  # the journals have passed the parent, so no standby would store that
+                self._set_milestone(ended)
+                return
             self._set_milestone(previous)
-        self._increments.append(increment)
-        self._increments_since = min(self._increments_since, self._began_at)
+        self._increments.add(increment, self._began_at)
 
     def _is_covered_by_lease(self, lane: Lane, ended: Round) -> bool:
         """Return whether a round has new tickets, for which a standby's lease can take the place of its response."""
@@ -341,9 +307,23 @@ class Shipping:
         # The election of a switchover does not wait for leases.
         return self._began_at < lane.lease_until and self.group.phase is FailoverPhase.SERVING
 
+    def lease_ends_at(self) -> float:
+        """Return until when a lease would confirm responses, if the live data is still that of the latest round."""
+        latest = self.latest
+        if latest is None or self.is_outdated or self.group.phase is not FailoverPhase.SERVING:
+            return -math.inf
+
+        ends_at = -math.inf
+        for node, lane in self.lanes.items():
+            acknowledged = lane.acknowledged
+            has_latest = acknowledged is not None and acknowledged.snapshot == latest.snapshot
+            if has_latest and node in self.group.synchronous and self.has_reached(self._version_ticket, node):
+                ends_at = max(ends_at, lane.lease_until)
+        return ends_at
+
     def next_milestone_at(self) -> float:
-        """Return when `make_milestone` is due."""
-        return self._increments_since + JOURNAL_S
+        """Return when `make_milestone` is due. After a patch it takes a new snapshot, and so a round."""
+        return math.inf if self.has_patches else self._increments.due_at
 
     def make_milestone(self) -> None:
         """Have the standbys store the latest snapshot."""
@@ -351,9 +331,11 @@ class Shipping:
         self._set_milestone(self.latest)
 
     def _set_milestone(self, milestone: Round) -> None:
+        assert not milestone.snapshot.is_patch, "the owner has no snapshot of a patch to send"
+        if self.milestone is None or self.milestone.snapshot != milestone.snapshot:
+            self._equal_patches = self.plan.equal_patches
         self.milestone = milestone
-        self._increments = []
-        self._increments_since = math.inf
+        self._increments = Increments()
 
     def is_latest(self, snapshot: SnapshotId) -> bool:
         """Return whether the latest round has ended with `snapshot`."""
@@ -373,6 +355,9 @@ class Shipping:
         lane = self.lanes[node]
         latest = self.latest
         if latest is None or self.milestone is None or self.is_outdated:
+            return math.inf
+        # Its journal may have passed the last snapshot, and it would take an offer of that for a restored owner's.
+        if self.has_patches and not lane.has_journal:
             return math.inf
         if lane.acknowledged is None or lane.failures or not lane.has_stored(self.milestone):
             return lane.retry_at
@@ -409,11 +394,11 @@ class Shipping:
         if not lane.may_journal:
             if lane.has_journal and milestone.snapshot != latest.snapshot:
                 lane.sending = milestone
-            return self.offer_of(lane.sending, record)
+            equal_patches = self._equal_patches if lane.sending.snapshot == milestone.snapshot else ()
+            return replace(self.offer_of(lane.sending, record), equal_patches=equal_patches)
 
         assert lane.acknowledged is not None, "it has stored the milestone"
-        position = lane.acknowledged.snapshot
-        increments = tuple(increment for increment in self._increments if increment.snapshot > position)
+        increments = following(self._increments.kept, lane.acknowledged.snapshot)
         for increment in increments:
             lane.on_data_sent(len(increment.stream))
         return replace(self.offer_of(latest, record), may_journal=True, increments=increments)
@@ -432,6 +417,7 @@ class Shipping:
             in_use=self.in_use(),
             taken_at_ms=offered.taken_at_ms if entry is None else entry.at_ms,
             pins=record.history.pins,
+            wrong_patch_in=record.wrong_patch_in,
         )
 
     def on_inventory(self, node: NodeId, inventory: Inventory, now: float) -> bool:
@@ -451,7 +437,11 @@ class Shipping:
             lane.requested = (offered.snapshot,)
             return True
 
-        if standing is Standing.AHEAD:
+        if standing is Standing.NEEDS_SNAPSHOT:
+            lane.has_applied_increment = False
+            lane.sending = None
+            lane.pace.abandon()
+        elif standing is Standing.AHEAD:
             # If this node went on, its snapshots would soon pass the standby's and replace confirmed writes.
             self.is_outdated = True
             self.on_failure(node, "it has later data than the owner", now)
@@ -462,9 +452,11 @@ class Shipping:
         else:
             if node in self.group.synchronous and not self.is_confirmed(offered.tickets):
                 self._fastest = node
+                if self._has_changed:
+                    self._gathering.on_writes_confirmed(now)
             lane.acknowledge(offered, inventory.lease_s)
             lane.pace.end(now, has_written=lane.has_sent_data)
-            if standing is Standing.STORED:
+            if standing is Standing.STORED and not offered.snapshot.is_patch:
                 lane.stored = offered
             lane.sending = None
             lane.failures = 0
@@ -524,6 +516,7 @@ class Shipping:
         return replace(
             own,
             is_slow=is_slow,
+            is_wear_limited=self._wear_limit.has_slowed(now),
             is_stuck=self.is_stuck(now),
             following=tuple(node for node, lane in lanes if lane.acknowledged is not None and node not in failures),
             failures=failures,

@@ -1,17 +1,26 @@
-"""Run the process that takes the owner's snapshots while a response waits."""
+"""Run the process that makes the owner's patches and takes its snapshots while a response waits."""
 
-import json
 from contextlib import suppress
 from pathlib import Path
+from typing import NamedTuple
 
+import msgspec
 import trio
 
 from node.app_data.replication.send_stream import increment_process
+from node.app_data.replication.send_stream.increment_process import RESPONSE_HEADER, MakePatch, TakeSnapshot
 from node.app_data.replication.send_stream.resident_process import Pipes, ResidentProcess
 
 
+class PatchStream(NamedTuple):
+    """The compressed commands that lead to the live data as of `transaction`."""
+
+    transaction: int
+    stream: bytes
+
+
 class IncrementReader:
-    """Takes a snapshot and reads its whole stream in one step, while `run` runs.
+    """Makes a patch, or takes a snapshot and reads its whole stream, while `run` runs.
 
     That takes a process because a call to a hung disk cannot be interrupted, and must not keep the daemon from exiting.
     """
@@ -25,12 +34,20 @@ class IncrementReader:
 
     async def take_snapshot(self, live: Path, snapshot: Path, parent: Path) -> bytes:
         """Create `snapshot`, and return the compressed stream from `parent`; nothing if that is too long."""
-        request = json.dumps([str(live), str(snapshot), str(parent)]) + "\n"
+        _, stream = await self._ask(TakeSnapshot(str(live), str(snapshot), str(parent)))
+        return stream
+
+    async def make_patch(self, live: Path, base: Path, since: int) -> PatchStream | None:
+        """Return the patch after the transaction `since`, on top of the snapshot `base`; None if there is none."""
+        transaction, stream = await self._ask(MakePatch(str(live), str(base), since))
+        return PatchStream(transaction, stream) if stream else None
+
+    async def _ask(self, request: TakeSnapshot | MakePatch) -> tuple[int, bytes]:
         async with self._process.using() as pipes:
             with suppress(trio.BrokenResourceError):  # the process has failed, and says why
-                await pipes.stdin.send_all(request.encode())
-            length = await _read_exactly(pipes, increment_process.LENGTH_BYTES)
-            return await _read_exactly(pipes, int.from_bytes(length, "little"))
+                await pipes.stdin.send_all(msgspec.json.encode(request) + b"\n")
+            transaction, length = RESPONSE_HEADER.unpack(await _read_exactly(pipes, RESPONSE_HEADER.size))
+            return transaction, await _read_exactly(pipes, length)
 
 
 async def _read_exactly(pipes: Pipes, size_bytes: int) -> bytes:
