@@ -19,6 +19,8 @@ CHATTR_FLAGS = {"C": 0x800000, "S": 0x8, "d": 0x40, "A": 0x80, "D": 0x10000}
 _COMPRESSION_FLAG = {"c": 0x4}
 """It changes only how the data is stored, so a standby need not keep it."""
 _GET_FLAGS, _SET_FLAGS, _CLONE_RANGE = 0x80086601, 0x40086602, 0x4020940D
+_DEDUPE_RANGE, _DEFRAGMENT_RANGE = 0xC0189436, 0x40309410
+_COMPRESS_AND_START = 3
 _NAMES = ("a", "b", "c", "two words", "new\nline", "-x", "o257-9-0", os.fsdecode(b"\xff\xfe"), "n" * 200)
 _MODES = (0o644, 0o600, 0o755, 0o4755, 0o2775, 0o6711, 0o1777, 0)
 _IDS = (0, 33, 999, 100_000)
@@ -58,6 +60,18 @@ def toggle_flag(path, letter):
 def write_at(path, offset, data):
     with opened(path, os.O_WRONLY) as file:
         os.pwrite(file, data, offset)
+
+
+def write_directly(path, offset, data):
+    """Write with `O_DIRECT`, which needs a buffer that begins at a page."""
+    with opened(path, os.O_WRONLY | os.O_DIRECT) as file, mmap.mmap(-1, len(data)) as buffer:
+        buffer.write(data)
+        os.pwrite(file, buffer, offset)
+
+
+def fallocate(path, kind, offset, length):
+    with opened(path, os.O_WRONLY) as file:
+        assert _libc.fallocate(file, _FALLOCATE_MODES[kind], ctypes.c_int64(offset), ctypes.c_int64(length)) == 0
 
 
 def clone_range(source_path, source_offset, target_path, target_offset, length):
@@ -105,17 +119,19 @@ def describe(root):
 
 
 class RandomOperations:
-    """Each method whose name begins with `do_` is an operation."""
+    """Each method whose name begins with `do_` is an operation. `weights` says how often one occurs, by default 1."""
 
     def __init__(self, rng):
         self.rng = rng
+        self.weights = {}
         self.succeeded = set()
         self.names = sorted(name for name in dir(self) if name.startswith("do_"))
 
     def perform(self, root, count):
-        """Perform operations under `root`, and return their names."""
+        """Perform operations under `root`, and return the names of those that succeeded."""
         performed = []
-        for name in self.rng.choices(self.names, k=count):
+        weights = [self.weights.get(name, 1) for name in self.names]
+        for name in self.rng.choices(self.names, weights, k=count):
             self._paths = [(path, path.lstat().st_mode) for path in everything_in(root)]
             try:
                 getattr(self, name)()
@@ -126,7 +142,7 @@ class RandomOperations:
                     raise
             else:
                 self.succeeded.add(name)
-            performed.append(name)
+                performed.append(name)
         return performed
 
     def _pick(self, *tests):
@@ -152,7 +168,10 @@ class RandomOperations:
         )
 
     def _data(self):
-        return self.rng.choice((self.rng.randbytes, self.rng.randbytes, bytes))(self._amount())
+        """Return random bytes, zeros, or bytes that can be compressed."""
+        size = self._amount()
+        repeated = (self.rng.randbytes(7) * size)[:size]
+        return self.rng.choice((self.rng.randbytes(size), self.rng.randbytes(size), bytes(size), repeated))
 
     def do_create(self):
         with self._new_path().open("xb") as file:
@@ -167,18 +186,39 @@ class RandomOperations:
     def do_make_directory(self):
         self._new_path().mkdir()
 
+    def do_make_deep_directories(self):
+        path = self._new_path()
+        for _ in range(self.rng.randint(2, 6)):
+            path.mkdir()
+            path /= self.rng.choice(_NAMES)
+        path.write_bytes(self._data())
+
     def do_make_symlink(self):
         self._new_path().symlink_to(self.rng.choice(("a", "../b", "/nowhere", "x" * 200)))
 
     def do_make_special_file(self):
-        kind, device = self.rng.choice(((stat.S_IFIFO, 0), (stat.S_IFSOCK, 0), (stat.S_IFCHR, os.makedev(240, 70_000))))
-        os.mknod(self._new_path(), kind | 0o640, device)
+        kind = self.rng.choice((stat.S_IFIFO, stat.S_IFSOCK, stat.S_IFCHR, stat.S_IFBLK))
+        os.mknod(self._new_path(), kind | 0o640, os.makedev(240, 70_000))
 
     def do_write(self):
         with opened(self._file(), os.O_WRONLY) as file:
             os.pwrite(file, self._data(), self.rng.choice((0, self._amount(), os.fstat(file).st_size)))
             if self.rng.random() < 0.2:
                 os.fsync(file)
+
+    def do_append(self):
+        with self._file().open("ab") as file:
+            file.write(self.rng.randbytes(self.rng.randrange(1, 200)))
+
+    def do_write_directly(self):
+        data = self.rng.randbytes(4 * KIB * self.rng.randint(1, 8))
+        write_directly(self._file(), 4 * KIB * self.rng.randrange(60), data)
+
+    def do_write_and_keep_the_times(self):
+        path = self._file()
+        before = path.stat()
+        write_at(path, self.rng.choice(range(before.st_size)), self.rng.randbytes(1))
+        os.utime(path, ns=(before.st_atime_ns, before.st_mtime_ns))
 
     def do_write_through_memory(self):
         with opened(self._file(), os.O_RDWR) as file:
@@ -200,9 +240,30 @@ class RandomOperations:
         os.truncate(self._file(), self.rng.choice((0, self._amount())))
 
     def do_fallocate(self):
-        mode = self.rng.choice(list(_FALLOCATE_MODES.values()))
-        with opened(self._file(), os.O_WRONLY) as file:
-            assert _libc.fallocate(file, mode, ctypes.c_int64(self._amount()), ctypes.c_int64(self._amount())) == 0
+        fallocate(self._file(), self.rng.choice(list(_FALLOCATE_MODES)), self._amount(), self._amount())
+
+    def do_shrink_and_grow_back(self):
+        path = self._file()
+        size = path.stat().st_size
+        os.truncate(path, self.rng.choice(range(size)))
+        os.truncate(path, size)
+
+    def do_write_into_reserved_space(self):
+        path, offset = self._file(), self._amount()
+        fallocate(path, self.rng.choice(("allocate", "allocate beyond the end", "zero")), offset, 64 * KIB)
+        write_at(path, offset + self.rng.randrange(60 * KIB), self.rng.randbytes(100))
+
+    def do_defragment(self):
+        flags = self.rng.choice((0, _COMPRESS_AND_START))
+        with opened(self._file(), os.O_RDWR) as file:
+            fcntl.ioctl(file, _DEFRAGMENT_RANGE, struct.pack("=QQQ24x", 0, 2**40, flags))
+
+    def do_copy_and_dedupe(self):
+        original, copy = self._file(), self._new_path()
+        with copy.open("xb") as file:
+            size = file.write(original.read_bytes())
+        with opened(original) as source, opened(copy, os.O_WRONLY) as target:
+            fcntl.ioctl(source, _DEDUPE_RANGE, struct.pack("=QQH6xq24x", 0, size, 1, target))
 
     def do_clone(self):
         source_offset, target_offset = (4 * KIB * self.rng.choice((0, 0, 1, 9)) for _ in range(2))
@@ -223,6 +284,9 @@ class RandomOperations:
     def do_rename(self):
         self._any().rename(self._new_path())
 
+    def do_rename_over_a_file(self):
+        self._pick(stat.S_ISREG, stat.S_ISLNK).rename(self._file())
+
     def do_swap(self):
         first, second = self._any(), self._any()
         if _libc.renameat2(-100, bytes(first), -100, bytes(second), 2):
@@ -231,6 +295,15 @@ class RandomOperations:
     def do_remove(self):
         path = self._any()
         shutil.rmtree(path) if stat.S_ISDIR(path.lstat().st_mode) else path.unlink()
+
+    def do_replace_with_another_type(self):
+        path = self._any()
+        if stat.S_ISDIR(path.lstat().st_mode):
+            shutil.rmtree(path)
+            path.write_bytes(self._data())
+        else:
+            path.unlink()
+            path.mkdir()
 
     def do_chmod(self):
         self._file_or_directory().chmod(self.rng.choice(_MODES))
@@ -269,3 +342,43 @@ class RandomOperations:
     def do_toggle_flag(self):
         path = self._file_or_directory()
         toggle_flag(path, self.rng.choice("CCdAD" if path.is_dir() else "CSdA"))
+
+    def do_toggle_compression(self):
+        toggle_flag(self._file_or_directory(), "c")
+
+
+class OperationsWithOpenFiles(RandomOperations):
+    """Also keeps files open from one call of `perform` to the next, with and without a name."""
+
+    def __init__(self, rng):
+        super().__init__(rng)
+        self._open_files = []
+
+    def close(self):
+        while self._open_files:
+            os.close(self._open_files.pop())
+
+    def do_open_and_delete(self):
+        path = self._file()
+        self._open_files.append(os.open(path, os.O_RDWR))
+        path.unlink()
+
+    def do_open_without_a_name(self):
+        self._open_files.append(os.open(self._pick(stat.S_ISDIR), os.O_RDWR | os.O_TMPFILE))
+        os.write(self._open_files[-1], self._data())
+
+    def do_write_to_an_open_file(self):
+        os.pwrite(self.rng.choice(self._open_files), self._data(), self._amount())
+
+    def do_name_an_open_file(self):
+        file = self.rng.choice(self._open_files)
+        try:
+            with opened("/proc/self/fd") as descriptors:
+                os.link(str(file), self._new_path(), src_dir_fd=descriptors)
+        except FileNotFoundError as error:
+            raise LookupError("a file that was deleted cannot get a name") from error
+
+    def do_close_a_file(self):
+        file = self.rng.choice(self._open_files)
+        self._open_files.remove(file)
+        os.close(file)

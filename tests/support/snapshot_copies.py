@@ -103,7 +103,7 @@ async def replicating(owner, standby):
 
 
 @contextmanager
-def mounted_btrfs(directory, *, node_bytes=4096, options=()):
+def mounted_btrfs(directory, node_bytes=4096, features="no-holes", options=()):
     """Yield the root of a new file system, which is mounted as a pool is. Its sparse image is in `directory`."""
     image, root = directory / "image", directory / "mnt"
     root.mkdir(parents=True)
@@ -113,7 +113,7 @@ def mounted_btrfs(directory, *, node_bytes=4096, options=()):
     def run(*command):
         subprocess.run(command, check=True, capture_output=True, env=btrfs.ENVIRONMENT)
 
-    run("mkfs.btrfs", "--metadata", "single", "--nodesize", str(node_bytes), image)
+    run("mkfs.btrfs", "--metadata", "single", "--nodesize", str(node_bytes), "--features", features, image)
     run("mount", "-o", ",".join(("loop", "noatime", "flushoncommit", *options)), image, root)
     try:
         yield root
