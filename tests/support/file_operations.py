@@ -100,7 +100,7 @@ def describe(root):
     described, first_names = {}, {}
     for path in everything_in(root):
         name, status = str(path.relative_to(root)), path.lstat()
-        xattrs = os.listxattr(path, follow_symlinks=False)
+        xattrs = set(os.listxattr(path, follow_symlinks=False)) - {"btrfs.compression"}  # that of `chattr +c`
         facts = described[name] = {
             "mode": stat.filemode(status.st_mode),
             "owner": (status.st_uid, status.st_gid),

@@ -106,16 +106,16 @@ class PatchRounds:
 async def patch_rounds(directory, seed):
     """Yield the rounds of an empty volume. The lowest bits of `seed` choose the kind of file system."""
     node_bytes = 16384 if seed & 1 else 4096
-    options = ["nodatasum"] if seed & 2 else []
+    lacks_checksums = {"owner": seed & 2, "standby": seed & 4}
 
     # A pool can also be a directory in the host's own btrfs, which may compress or be old.
-    if seed & 4 and not options:
-        options = ["compress=zstd"]
-    features = "^no-holes" if seed & 8 else "no-holes"
+    compression = ["compress=zstd"] if seed & 8 else []
+    features = "^no-holes" if seed & 16 else "no-holes"
 
     with ExitStack() as mounts:
         copies = []
-        for name in ("a", "b"):
+        for name in ("owner", "standby"):
+            options = ["nodatasum"] if lacks_checksums[name] else compression
             root = mounts.enter_context(mounted_btrfs(directory / name, node_bytes, features, options))
             copies.append(Copy(Pool(root, None, 0)))
         async with replicating(*copies) as project:

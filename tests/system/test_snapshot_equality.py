@@ -101,6 +101,27 @@ async def test_files_without_copy_on_write_keep_that_flag(project):
         assert [flags_of(path) for path in everything_in(copy)] == ["C", "C", "C"]
 
 
+async def test_compression_is_kept_where_the_standby_can_compress_and_never_fails_a_snapshot(project):
+    async with project() as running:
+        volume = running.owner.volume
+        toggle_flag(volume, "c")
+        (volume / "inherits it").write_text("text")
+        await running.replicate()
+        assert os.listxattr(running.standby.snapshots / "1/volume") == ["btrfs.compression"]
+
+        await btrfs.run("mount", "-o", "remount,nodatasum", running.standby.snapshots.parent)
+        (volume / "new").write_text("text")
+        await running.replicate()
+
+        # Here a new file inherits the flag, although it has no checksums.
+        await running.continue_from(2, on_standby=True)
+        (running.owner.volume / "without checksums").write_text("text")
+        await running.replicate()
+        await running.continue_from(3, on_standby=True)
+        toggle_flag(running.owner.volume / "without checksums", "d")
+        await running.replicate()
+
+
 async def test_former_owner_accepts_an_increment_that_clones_from_its_own_snapshot(project):
     async with project() as running:
         (running.owner.volume / "file").write_bytes(os.urandom(8 * MIB))

@@ -25,6 +25,7 @@ from typing import Final, NamedTuple
 
 from node.app_data.pool import subvolumes
 from node.app_data.replication.patches.comparison_trees import changed_paths, unshared_ranges
+from node.app_data.replication.send_stream.file_changes import COMPRESSION_XATTR
 from node.app_data.replication.send_stream.file_flags import COPIED_FLAGS
 
 _GET_FLAGS: Final = 0x80086601
@@ -199,8 +200,8 @@ def _metadata_of(file: _File) -> dict[str, object]:
 
 
 def _extended_attributes_of(path: bytes) -> dict[str, bytes]:
-    """Return all of them, which includes ACLs and capabilities."""
-    names = os.listxattr(path, follow_symlinks=False)
+    """Return those that every standby keeps, which includes ACLs and capabilities."""
+    names = set(os.listxattr(path, follow_symlinks=False)) - {COMPRESSION_XATTR.decode()}
     return {name: os.getxattr(path, name, follow_symlinks=False) for name in names}
 
 

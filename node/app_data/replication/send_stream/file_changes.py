@@ -17,6 +17,8 @@ from node.core.system_calls import copy_range, punch_hole
 _GET_FLAGS: Final = 0x80086601
 _SET_FLAGS: Final = 0x40086602
 _COMPRESSION_FLAGS: Final = 0x4 | 0x400
+COMPRESSION_XATTR: Final = b"btrfs.compression"
+"""`chattr +c` sets it. btrfs rejects both for a file without checksums, so a standby may have to do without them."""
 
 
 class FileChanges:
@@ -122,8 +124,7 @@ def _change_metadata(path: bytes, kind: Kind, attributes: Attributes) -> None:
             times = (attributes.time_ns(Attribute.ATIME), attributes.time_ns(Attribute.MTIME))
             os.utime(path, ns=times, follow_symlinks=False)
         case Kind.SET_XATTR:
-            name = attributes.raw(Attribute.XATTR_NAME)
-            os.setxattr(path, name, attributes.raw(Attribute.XATTR_DATA), follow_symlinks=False)
+            _set_xattr(path, attributes.raw(Attribute.XATTR_NAME), attributes.raw(Attribute.XATTR_DATA))
         case Kind.REMOVE_XATTR:
             _remove_xattr(path, attributes.raw(Attribute.XATTR_NAME))
         case _:
@@ -136,6 +137,14 @@ def _change_owner(path: bytes, user: int, group: int) -> None:
     os.chown(path, user, group, follow_symlinks=False)
     if mode & (stat.S_ISUID | stat.S_ISGID):
         os.chmod(path, stat.S_IMODE(mode))
+
+
+def _set_xattr(path: bytes, name: bytes, value: bytes) -> None:
+    try:
+        os.setxattr(path, name, value, follow_symlinks=False)
+    except OSError as error:
+        if name != COMPRESSION_XATTR or error.errno != errno.EINVAL:
+            raise
 
 
 def _remove_xattr(path: bytes, name: bytes) -> None:
@@ -207,8 +216,12 @@ def _set_flags(path: bytes, flags: int) -> None:
     descriptor = os.open(path, os.O_RDONLY | os.O_NOFOLLOW)
     try:
         others = _flags_of(descriptor) & ~sum(COPIED_FLAGS.values())
-        if flags & NO_COPY_ON_WRITE:
-            others &= ~_COMPRESSION_FLAGS  # btrfs rejects the combination
-        fcntl.ioctl(descriptor, _SET_FLAGS, struct.pack("=I", others | flags))
+        try:
+            fcntl.ioctl(descriptor, _SET_FLAGS, struct.pack("=I", others | flags))
+        except OSError as error:
+            # btrfs rejects compression beside `+C`, and for a file without checksums even if that has inherited it.
+            if error.errno != errno.EINVAL:
+                raise
+            fcntl.ioctl(descriptor, _SET_FLAGS, struct.pack("=I", others & ~_COMPRESSION_FLAGS | flags))
     finally:
         os.close(descriptor)
