@@ -145,7 +145,8 @@ class Shipping:
         confirms alone, so its group is not protected, and no standby takes over by itself.
         """
         if self.group.is_asynchronous:
-            return self.latest is not None and self.latest.tickets >= ticket and not self.is_outdated
+            has_snapshot = self.latest is not None and self.latest.tickets >= ticket and not self.has_patches
+            return has_snapshot and not self.is_outdated
         return any(self.has_reached(ticket, node) for node in self.group.synchronous)
 
     def has_reached(self, ticket: int, node: NodeId) -> bool:
