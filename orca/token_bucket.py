@@ -25,10 +25,10 @@ class TokenBucket:
         self._refill(now)
         self._tokens = max(0.0, self._tokens - count)
 
-    def wait_s(self, now: float) -> float:
-        """Return the seconds until a token is available."""
+    def wait_s(self, now: float, count: int = 1) -> float:
+        """Return the seconds until `count` tokens are available."""
         self._refill(now)
-        return 0.0 if self._tokens >= 1 else (1 - self._tokens) / self._per_s
+        return max(0.0, count - self._tokens) / self._per_s
 
     def is_full(self, now: float) -> bool:
         """Return whether the bucket has refilled completely."""

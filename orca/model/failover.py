@@ -73,7 +73,7 @@ class WriteHold(msgspec.Struct, frozen=True, kw_only=True):
     timeout_s: float
 
 
-class SnapshotId(msgspec.Struct, frozen=True, order=True, array_like=True, omit_defaults=True, gc=False):
+class SnapshotId(msgspec.Struct, frozen=True, order=True, array_like=True, gc=False):
     """Snapshot `number` of the ownership `epoch`. Of two that descend from each other, the later one is greater.
 
     With a `patch`, it is the data that the owner committed after that snapshot, in this btrfs transaction.

@@ -55,7 +55,7 @@ class Pair:
         self.now_ms = now_ms
         self._nursery = nursery
         self.receiver = Receiver(standby, lambda: None)
-        self.sender = Sender(owner, self, self, Wakeup())
+        self.sender = Sender(owner, self, self, Wakeup(), lambda: True)
         replica = SimpleNamespace(read_barrier=trio.lowlevel.checkpoint)
         context = SimpleNamespace(clock=self, replica=replica, state=ClusterState())
         self._history = HistoryKeeper(context, owner, tuple, lambda: None)
@@ -207,10 +207,12 @@ async def save_records(stores, target):
     """Copy the records and journals to `target`, and return what the records mean."""
     for store in stores:
         await store.collect_garbage()
-        for path in (*store.pool.root.glob("*/*.json"), *store.pool.root.glob("*/journal")):
+        for path in store.pool.root.glob("*/*.json"):
             copy = target / "records" / store.record.node / path.relative_to(store.pool.root)
             copy.parent.mkdir(parents=True, exist_ok=True)
             shutil.copyfile(path, copy)
+        if store.journal.exists():
+            shutil.copyfile(store.journal, target / "records" / store.record.node / store.directory.name / "journal")
     return {store.record.node: msgspec.to_builtins(store.record) for store in stores}
 
 

@@ -86,7 +86,7 @@ def test_data_that_was_set_aside_is_still_reported(recording, tmp_path):
 @pytest.mark.parametrize("recording", sorted(JOURNALS.iterdir()), ids=lambda path: path.name)
 def test_journal_continues_the_newest_snapshot_without_a_gap(recording):
     record = record_of(recording, "standby")
-    increments = JournalFile(recording / "records/standby/shop-g1", record.group.id).read()
+    increments = JournalFile(recording / "records/standby/shop-g1/journal", record.group.id).read()
     pending = Journal(increments).pending(record)
 
     assert record.newest == SnapshotId(1, 2)

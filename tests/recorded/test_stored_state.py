@@ -18,6 +18,7 @@ from consensus.state.update_queries import checkpoint_of, is_rehearsal, is_shut,
 from consensus.state.witnesses import relies_on_witness, witnesses
 from node.app_data.volumes.project_directories import DirectoryFinder
 from node.cluster.secrets.project_variables import VariableStore
+from orca.model.failover import SnapshotId
 from orca.model.image_pin import ImagePin, pin_of
 from orca.model.sources.directories import DirectoriesRequest, RelativeDirectory
 from tests.recorded.recordings import READERS, covers, load, meaning
@@ -90,7 +91,7 @@ def test_restore_in_progress_still_has_its_sources_and_the_data_to_go_back_to(lo
     restore = decode_snapshot(log["state", "restoring"].content).restores["shop"]
     from_pool, from_wal = restore.pending
     assert restore.phase.value == "replacing"
-    assert (from_pool.volume, meaning(from_pool.snapshot)) == ("shop/data", [1, 4])
+    assert (from_pool.volume, from_pool.snapshot) == ("shop/data", SnapshotId(1, 4))
     assert (from_wal.volume, from_wal.part, from_wal.wal) == ("shop/db", "p1", "w1")
     assert [source.volume for source in restore.kept] == ["shop/data", "shop/db"]
 
@@ -159,7 +160,7 @@ def test_update_in_progress_still_keeps_clients_out_and_can_go_back_to_its_check
     assert is_shut(state, "shop")
     checkpoint = checkpoint_of(state, update)
     assert checkpoint.phase.value == "reverting"
-    assert [(source.volume, meaning(source.snapshot)) for source in checkpoint.pending] == [("shop/data", [9, 9])]
+    assert [(source.volume, source.snapshot) for source in checkpoint.pending] == [("shop/data", SnapshotId(9, 9))]
     revisions = {revision.revision: revision.spec for revision in state.services["shop/web"].revisions}
     assert pin_of(revisions[checkpoint.before["shop/web"].revision]).digest == digest(1)
 

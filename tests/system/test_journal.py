@@ -3,21 +3,24 @@
 import inspect
 import math
 import os
+import zlib
 from contextlib import asynccontextmanager
 
 import pytest
 import trio
 
 from consensus.state.failover_records import FailoverPhase
-from node.app_data.pool import btrfs, member_store
+from node.app_data.pool import member_store
 from node.app_data.pool.file_system import PoolLocation
-from node.app_data.pool.member_store import MemberStore, load_store
+from node.app_data.pool.member_store import MemberStore, load_store, read_record
 from node.app_data.pool.set_aside import SetAsideArea
 from node.app_data.pool.space import MIB
-from node.app_data.replication import journal, shipping
-from node.app_data.replication.journal_file import NAME, JournalFile
+from node.app_data.replication import increments, journal
+from node.app_data.replication import receiver as receiver_module
+from node.app_data.replication.journal_file import JournalFile
+from node.app_data.replication.patches.proof import PatchProofs
 from node.app_data.replication.receiver import Receiver
-from node.app_data.replication.send_stream.reader import IncrementReader
+from node.app_data.replication.send_stream.increment_reader import IncrementReader
 from node.app_data.replication.send_stream.writer import SnapshotWriter
 from node.core.clock_and_ids import SystemIds
 from orca.model.failover import CopyFault
@@ -30,14 +33,18 @@ pytestmark = pytest.mark.medium
 @pytest.fixture
 def no_timers(monkeypatch):
     """Leave it to the test when a journal is made obsolete or is replayed."""
-    monkeypatch.setattr(shipping, "JOURNAL_S", math.inf)
+    monkeypatch.setattr(increments, "JOURNAL_S", math.inf)
     monkeypatch.setattr(journal, "REPLAY_AFTER_S", math.inf)
 
 
+with_and_without_patches = pytest.mark.parametrize("may_patch", [True, False], ids=["patches", "snapshots"])
+
+
 @asynccontextmanager
-async def journalling_pair(directory, **options):
+async def journalling_pair(directory, *, may_patch=True, **options):
     """Yield a pair whose standby has applied an increment, and so may use its journal."""
     async with shipping_pair(directory, snapshot_every_s=3600, **options) as pair:
+        pair.may_patch = may_patch
         await pair.confirm()
         (pair.owner.live / "rows").write_text("")
         await pair.confirm()
@@ -89,6 +96,8 @@ class PowerCuts:
         for node in ("owner", "standby"):
             (place / node).mkdir(parents=True)
             run("cp", "--sparse=always", self._directory / node / "pool.img", place / node)
+            for journal_file in (self._directory / node).glob("*.journal"):
+                run("cp", journal_file, place / node)
         self.cuts.append((step, place, list(self.confirmed)))
 
     def cut_after(self, owner, name, step):
@@ -124,15 +133,17 @@ async def rebooted(place):
 
 
 @pytest.mark.usefixtures("no_timers")
-async def test_power_cut_at_each_step_of_a_confirmation_loses_no_confirmed_write(directory, monkeypatch):
+@with_and_without_patches
+async def test_power_cut_at_each_step_of_a_confirmation_loses_no_confirmed_write(directory, monkeypatch, may_patch):
     """Each node has every confirmed row by itself, so it does not matter which of them lost its power."""
     with monkeypatch.context() as patches:
         power = PowerCuts(directory, patches)
-        async with journalling_pair(directory) as pair:
+        async with journalling_pair(directory, may_patch=may_patch) as pair:
             await post(pair, "first")
             power.confirmed.append("first")
 
-            power.cut_after(IncrementReader, "take_snapshot", "the owner has taken its snapshot")
+            power.cut_after(IncrementReader, "take_snapshot", "the owner has described its change")
+            power.cut_after(IncrementReader, "make_patch", "the owner has described its change")
             power.cut_before_the_sync_of_the_journal()
             power.cut_after(JournalFile, "append", "the journal is synced")
             await post(pair, "second")
@@ -140,11 +151,10 @@ async def test_power_cut_at_each_step_of_a_confirmation_loses_no_confirmed_write
             power.cut("the write is confirmed")
 
             power.cut_after(SnapshotWriter, "write", "the standby has written a snapshot")
-            power.cut_after(btrfs, "sync", "a pool is synced")
+            power.cut_after(receiver_module, "sync_file_system_of", "a pool is synced")
             power.cut_after(member_store, "write_durably", "a record is stored")
             power.cut_after(JournalFile, "clear", "the journal is cleared")
-            pair.sender.shipping.make_milestone()
-            await pair.sender.wait_until(lambda: pair.standby.record.newest == pair.owner.record.newest)
+            await pair.confirm()
             await until(lambda: power.cuts[-1][0] == "the journal is cleared")
             await pair.owner.flush()
 
@@ -164,14 +174,18 @@ async def test_power_cut_at_each_step_of_a_confirmation_loses_no_confirmed_write
             final = report_of(receiver, standby).final
             assert rows_in(standby.path_of(final))[: len(confirmed)] == confirmed, step
         async with rebooted(place / "owner") as owner:
-            assert owner.record.newest >= final, f"{step}: the owner would reuse the name of a standby's snapshot"
-            assert rows_in(owner.path_of(owner.record.newest))[: len(confirmed)] == confirmed, step
+            assert owner.record.next_snapshot() > final, f"{step}: the owner would reuse the name of a snapshot"
+            position = owner.find_live_position() or owner.record.newest
+            assert position >= final, f"{step}: the owner would lose the election after its reboot"
+            if not position.is_patch:
+                assert rows_in(owner.path_of(position))[: len(confirmed)] == confirmed, step
             assert rows_in(owner.live)[: len(confirmed)] == confirmed, step
 
 
 @pytest.mark.usefixtures("no_timers")
-async def test_standby_joins_an_election_only_with_what_its_journal_has_confirmed(directory):
-    async with journalling_pair(directory) as pair:
+@with_and_without_patches
+async def test_standby_joins_an_election_only_with_what_its_journal_has_confirmed(directory, may_patch):
+    async with journalling_pair(directory, may_patch=may_patch) as pair:
         stored = pair.standby.record.newest
         for row in ("a", "b", "c"):
             await post(pair, row)
@@ -185,15 +199,66 @@ async def test_standby_joins_an_election_only_with_what_its_journal_has_confirme
 
         final = report_of(pair.receiver, pair.standby).final
         assert rows_in(pair.standby.path_of(final)) == ["a", "b", "c", "d"]
+        assert final.is_patch == may_patch
+        await pair.sender.take_snapshot()
         assert await pair.standby.digest(final) == await pair.owner.digest(pair.owner.record.newest)
+
+
+@pytest.mark.usefixtures("no_timers")
+async def test_journal_replays_patches_and_snapshots_in_any_order(directory):
+    async with journalling_pair(directory) as pair:
+        stored = pair.standby.record.newest
+        await post(pair, "patched")
+        await pair.receiver.replay()
+        await post(pair, "patched-again")
+        os.link(pair.owner.live / "rows", pair.owner.live / "link")  # no patch describes this
+        await post(pair, "snapshot")
+        await post(pair, "last")
+        pending = pair.receiver.journal.pending(pair.standby.record)
+        assert [increment.snapshot.is_patch for increment in pending] == [True, False, True]
+
+        await pair.receiver.replay()
+
+        assert pair.standby.record.newest.base.number == stored.number + 1
+        assert (pair.copy / "link").read_text().split() == ["patched", "patched-again", "snapshot", "last"]
+
+
+@pytest.mark.parametrize("is_wrong", [False, True], ids=["right", "wrong"])
+async def test_standby_checks_patches_and_a_wrong_one_turns_them_off(directory, monkeypatch, is_wrong):
+    make_patch = IncrementReader.make_patch
+    find_difference = PatchProofs._find_difference
+    differences = []
+
+    async def make_wrong_patch(*arguments):
+        patch = await make_patch(*arguments)
+        return patch._replace(stream=zlib.compress(zlib.decompress(patch.stream).replace(b"right", b"wrong")))
+
+    async def note_difference(*arguments):
+        differences.append(await find_difference(*arguments))
+        return differences[-1]
+
+    monkeypatch.setattr(PatchProofs, "_find_difference", note_difference)
+    if is_wrong:
+        monkeypatch.setattr(IncrementReader, "make_patch", make_wrong_patch)
+    async with journalling_pair(directory) as pair:
+        await post(pair, "right")
+        await until(lambda: differences and pair.standby.record.trusts_patches != is_wrong)
+        assert rows_in(pair.copy) == ["right"], "the snapshot stands"
+        assert ("rows" in pair.receiver.proofs.recent_difference(trio.current_time())) == is_wrong
+
+        await pair.confirm()
+        await post(pair, "next")
+        assert pair.sender.shipping.has_patches != is_wrong
+        assert read_record(pair.owner.directory).trusts_patches != is_wrong
 
 
 async def test_both_standbys_store_the_same_snapshot_soon_after_a_journalled_write(directory):
     async with journalling_pair(directory, others=("second",)) as pair:
         await post(pair, "a")
         stores = (pair.standby, *pair.others)
+        await until(lambda: not pair.sender.shipping.has_patches)
         await until(lambda: all(store.record.newest == pair.owner.record.newest for store in stores))
-        await until(lambda: (pair.standby.directory / NAME).stat().st_size == 0)
+        await until(lambda: pair.standby.journal.stat().st_size == 0)
         assert [rows_in(store.path_of(store.record.newest)) for store in stores] == [["a"], ["a"]]
 
 
@@ -215,7 +280,7 @@ async def test_standby_whose_journal_is_corrupt_cannot_be_elected(directory):
     async with journalling_pair(directory) as pair:
         await post(pair, "a")
         await post(pair, "b")
-    with (pair.standby.directory / NAME).open("r+b") as file:
+    with pair.standby.journal.open("r+b") as file:
         file.seek(40)
         file.write(b"damage")
 

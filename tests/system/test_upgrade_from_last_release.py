@@ -172,8 +172,8 @@ def runs_working_tree(host):
 
 
 def has_journal(host):
-    pool = str(host.pool_file.with_name("mnt"))
-    return bool(host.run("find", pool, "-maxdepth", "2", "-name", "journal").good().out)
+    beside_pool = str(host.pool_file.parent)
+    return bool(host.run("find", beside_pool, "-maxdepth", "1", "-name", "*.journal", "-size", "+0").good().out)
 
 
 def upgrade(cluster, host, comments, ledger):

@@ -29,10 +29,9 @@ class WearLimit:
     def on_round(self, written_bytes: int, began_at: float, now: float) -> None:
         """Record a round that has just ended."""
         counted_bytes = min(written_bytes, ROUND_BYTES_MAX)
-        if self._allowance.take(now, counted_bytes):
-            return
         self._allowance.charge(now, counted_bytes)
-        self.next_round_at = began_at + min(counted_bytes / BYTES_PER_S, INTERVAL_S_MAX)
+        wait_s = self._allowance.wait_s(now, counted_bytes)  # the next round is likely to cost the same
+        self.next_round_at = min(now + wait_s, began_at + INTERVAL_S_MAX)
         if self.next_round_at > now:
             self._slowed_at = now
 

@@ -11,6 +11,7 @@ from node.app_data.history.bind_watcher import BindWatcher
 from node.app_data.pool.member_record import Restored
 from node.app_data.pool_members.member import CHANGE_TIMEOUT_S, Member
 from node.app_data.replication.patience import RecentDelays
+from node.app_data.replication.rounds import Rounds
 from node.app_data.replication.sender import Sender
 from orca.errors import ConflictError
 from orca.model.failover import WriteHold
@@ -60,13 +61,13 @@ class Store:
 class WaitingSender(Sender):
     """Only the methods that wait for snapshots run. The simulated sender takes and sends them."""
 
-    has_nested_subvolumes = False
     failure = ""
 
     def __init__(self, shipping, store, progress):
         self.shipping = shipping
         self._store = store
         self._progress = progress
+        self._rounds = Rounds(store, shipping, clock=None, may_patch=None)
 
 
 class ModelledRestore(snapshot_restore.SnapshotRestore):

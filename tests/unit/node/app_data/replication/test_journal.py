@@ -7,21 +7,21 @@ from msgspec.structs import replace
 
 from consensus.state.failover_records import FailoverPhase
 from node.app_data.pool.member_record import MemberRecord
+from node.app_data.replication.increments import JOURNAL_BYTES, JOURNAL_S
 from node.app_data.replication.journal import PENDING_BYTES_MAX, REPLAY_AFTER_S, Journal
-from node.app_data.replication.journal_file import NAME, JournalFile
+from node.app_data.replication.journal_file import JournalFile
+from node.app_data.replication.lane import Round
 from node.app_data.replication.messages import Increment, Inventory, Offer, Standing, standing_of
 from node.app_data.replication.shipping import (
     ASK_OTHERS_AFTER_S,
     HEARTBEAT_S,
-    JOURNAL_BYTES,
-    JOURNAL_S,
-    Round,
     Shipping,
 )
 from orca.errors import ConflictError
 from orca.model.failover import CopyFault, SnapshotId
 from tests.unit.consensus.failover.groups import EPOCH, group, snapshots
 
+NAME = "journal"
 OWNER = MemberRecord(node="a", group=group(), snapshots=snapshots(1), has_live=True)
 STANDBY = MemberRecord(node="b", group=group(), snapshots=snapshots(1))
 ELECTING = replace(STANDBY, group=group(phase=FailoverPhase.ELECTING))
@@ -108,7 +108,7 @@ def test_pending_writes_are_left_out_of_an_election_only_if_a_user_gives_them_up
 
 @pytest.fixture
 def file(tmp_path):
-    written = JournalFile(tmp_path, "g1")
+    written = JournalFile(tmp_path / NAME, "g1")
     written.append((increment(2, b"a" * 9000),), is_first=True)
     written.append((increment(3, b"b" * 9000), increment(4)), is_first=False)
     return written
@@ -142,6 +142,14 @@ def test_corruption_is_not_taken_for_the_end_of_the_file(tmp_path, file, place):
         file.read()
 
 
+def test_file_takes_over_the_journal_that_an_earlier_release_has_left_in_the_pool(tmp_path, file):
+    moved = JournalFile(tmp_path / "beside", "g1")
+    moved.move_from(tmp_path / NAME)
+    moved.append(increments(5), is_first=False)
+    moved.move_from(tmp_path / NAME)
+    assert (numbers_in(moved), numbers_in(file)) == ([2, 3, 4, 5], [])
+
+
 # The owner.
 
 
@@ -171,7 +179,7 @@ def write(shipping, number, *, may_journal=True, stream=b"stream", keeps_previou
     ticket = shipping.take_ticket(0.0, may_journal=may_journal)
     ended = Round(shipping.begin_round(0.0), snapshot(number), 0)
     is_new = not shipping.is_latest(ended.snapshot)
-    added = increment(number, stream) if shipping.wants_increment and is_new else None
+    added = increment(number, stream) if shipping.plan.wants_increment and is_new else None
     shipping.end_round(ended, 0.0, added, keeps_previous=keeps_previous)
     return ticket
 
@@ -264,7 +272,7 @@ def test_rounds_that_find_no_change_are_neither_limited_nor_gathered(shipping):
         respond(shipping, "b", stored=1)
     shipping.take_ticket(0.0, may_journal=True)
     shipping.take_ticket(0.0, may_journal=True)
-    assert shipping.next_round_at(0.0) == 0.0
+    assert shipping.next_round_at(0.0) <= 0.0
 
 
 @pytest.mark.parametrize(

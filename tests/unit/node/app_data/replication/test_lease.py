@@ -9,9 +9,10 @@ from trio.testing import memory_stream_pair
 from consensus.state.allocation_table import AllocationTable
 from consensus.state.failover_records import FailoverPhase
 from node.app_data.replication.confirmation import Confirmations
+from node.app_data.replication.lane import Round
 from node.app_data.replication.lease import KEPT_S, LEASE_S, GrantedLease, is_confined_to_owner
 from node.app_data.replication.messages import Inventory
-from node.app_data.replication.shipping import HEARTBEAT_S, RENEW_AFTER_S, Round
+from node.app_data.replication.shipping import HEARTBEAT_S, RENEW_AFTER_S
 from node.core.wakeup import Wakeup
 from node.mesh.length_prefixed_stream import FrameStream
 from orca.model.allocation import Allocation, DesiredStatus

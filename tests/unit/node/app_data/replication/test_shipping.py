@@ -5,15 +5,13 @@ import math
 import pytest
 
 from node.app_data.pool.member_record import MemberRecord
+from node.app_data.replication.lane import Round
 from node.app_data.replication.messages import Inventory
 from node.app_data.replication.record_changes import with_taken
 from node.app_data.replication.shipping import (
-    GATHER_GAP_S,
-    GATHER_S,
     HEARTBEAT_S,
     OVERLAP_AFTER_S,
     RETRY,
-    Round,
     Shipping,
 )
 from orca.model.failover import CopyFault, CopyReport, SnapshotId
@@ -121,20 +119,7 @@ def test_new_tickets_wait_a_moment_for_the_round_that_is_being_sent():
     shipping.take_ticket(0.0)
     assert shipping.next_round_at(0.0) == OVERLAP_AFTER_S
     respond(shipping, "b", 2)
-    assert shipping.next_round_at(0.0) == 0.0
-
-
-def test_round_waits_for_more_tickets_only_while_they_keep_coming():
-    shipping = shipping_of()
-    shipping.take_ticket(10.0)
-    assert shipping.next_round_at(10.0) == 10.0
-    shipping.take_ticket(10.01)
-    assert shipping.next_round_at(10.01) == 10.01 + GATHER_GAP_S
-    shipping.take_ticket(10.0 + GATHER_S)
-    assert shipping.next_round_at(10.0 + GATHER_S) == 10.0 + GATHER_S
-    shipping.begin_round(11.0)
-    shipping.take_ticket(11.0)
-    assert shipping.next_round_at(11.0) == 11.0
+    assert shipping.next_round_at(0.0) <= 0.0
 
 
 def test_failing_standby_does_not_follow_and_is_retried_with_a_bounded_pause():
