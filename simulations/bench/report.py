@@ -13,7 +13,8 @@ _COLUMNS: Final = ("bench", "what", "result", "limit", "ratio", "goal", "verdict
 class Measurement(msgspec.Struct, frozen=True, kw_only=True):
     """One result, with the baseline (`limit`) measured in the same run.
 
-    `goal` is the highest acceptable value, either of the ratio or of the result itself.
+    `goal` is the highest acceptable value, either of the ratio or of the result itself. With `is_goal_minimum`, it is
+    the lowest.
     """
 
     bench: str
@@ -24,6 +25,7 @@ class Measurement(msgspec.Struct, frozen=True, kw_only=True):
     limit_name: str = ""
     goal: float | None = None
     is_goal_of_ratio: bool = True
+    is_goal_minimum: bool = False
 
     @property
     def ratio(self) -> float | None:
@@ -36,11 +38,14 @@ class Measurement(msgspec.Struct, frozen=True, kw_only=True):
         value = self.ratio if self.is_goal_of_ratio else self.result
         if self.goal is None or value is None:
             return ""
-        return "met" if value <= self.goal else "MISSED"
+        is_met = value >= self.goal if self.is_goal_minimum else value <= self.goal
+        return "met" if is_met else "MISSED"
 
     def cells(self) -> tuple[str, ...]:
         """Format the table cells."""
-        goal = "" if self.goal is None else f"{'ratio' if self.is_goal_of_ratio else self.unit} <= {self.goal:g}"
+        subject = "ratio" if self.is_goal_of_ratio else self.unit
+        relation = ">=" if self.is_goal_minimum else "<="
+        goal = "" if self.goal is None else f"{subject} {relation} {self.goal:g}"
         limit = "" if self.limit is None else f"{self.limit:.4g} {self.unit} {self.limit_name}".rstrip()
         ratio = "" if self.ratio is None else f"{self.ratio:.2f}"
         return (self.bench, self.what, f"{self.result:.4g} {self.unit}", limit, ratio, goal, self.verdict)

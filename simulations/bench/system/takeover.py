@@ -2,7 +2,7 @@
 
 Three hosts keep their data on this machine's disk. Isso and WordPress each run twice on the same host, with and without
 `failover`, and are measured in turns. The parts run in the order of `PARTS`. Those after `latency` find its files and
-history in the pool, if it was selected.
+history in the pool, if it was selected. The part `writes` has clusters of its own (`held_writes`).
 """
 
 import argparse
@@ -19,14 +19,21 @@ import time
 import traceback
 import xmlrpc.client
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 from typing import NamedTuple
 
 import psutil
 
 from simulations.bench.report import Measurement, print_progress, show
 from simulations.bench.system.held_ports import measure_held_ports
-from tests.support.apps.failover import SETTING, failover_view, measure_outage_s, set_failover, wait_for_protection
+from simulations.bench.system.held_writes.rows import ROWS, measure_held_writes
+from tests.support.apps.failover import (
+    SETTING,
+    failover_view,
+    measure_outage_s,
+    pool_usage,
+    set_failover,
+    wait_for_protection,
+)
 from tests.support.apps.images import push_app_images
 from tests.support.apps.sites import Blog, Comments
 from tests.support.apps.small_projects import BackgroundWriter, FileStore
@@ -36,8 +43,8 @@ from tests.support.hosts.slow_links import delayed_packets, limited_rate, round_
 
 BENCH = "takeover"
 PARTS = (
-    "idle", "wear", "ports", "throughput", "latency", "no-write", "delay", "busy", "upload", "steady", "more-files",
-    "power-cut",
+    "writes", "idle", "wear", "ports", "throughput", "latency", "no-write", "delay", "busy", "upload", "steady",
+    "more-files", "power-cut",
 )  # fmt: skip
 """`wear` is early, because the deletion of other projects' snapshots would count as its writes."""
 ROUNDS = 3
@@ -197,13 +204,6 @@ def keep_a_day_of_snapshots(site):
     count = len(stored_record(site, owner)["snapshots"])
     print_progress(f"the owner has {count} snapshots")
     assert count >= DAY_OF_SNAPSHOTS, f"the owner has only {count} snapshots"
-
-
-def pool_usage(host):
-    """Return the bytes in use in the host's pool, and those written to it so far."""
-    root = str(host.pool_file.with_name("mnt"))
-    device, used = host.run("findmnt", "-bn", "-o", "SOURCE,USED", root).good().out.split()
-    return int(used), 512 * int(Path("/sys/block", Path(device).name, "stat").read_text().split()[6])
 
 
 @contextlib.contextmanager
@@ -440,14 +440,27 @@ def measure_power_cuts(cluster, site):
     return [absolute("power cut until Isso takes writes, with its start", statistics.median(outages_s), "s", goal=15)]
 
 
-def main(options):
-    """Run the selected parts, and return whether all of them finished."""
-    found = []
-    failed = []
+def run_part(part, step, found):
+    """Add the measurements of a part to `found`, and return whether it has finished."""
+    print_progress(f"takeover: {part} ...")
+    began = time.monotonic()
+    try:
+        for measurement in step():
+            print_progress("  ".join(filter(None, measurement.cells())))
+            found.append(measurement)
+    except Exception:  # noqa: BLE001 - the other parts can still use the cluster, which is slow to set up
+        traceback.print_exc()
+        return False
+    finally:
+        print_progress(f"takeover: {part} took {time.monotonic() - began:.0f} s")
+    return True
+
+
+def run_on_one_cluster(parts, options, found):
+    """Run the parts that share a cluster, and return those that have failed."""
     configure = operator.methodcaller("use_transport", options.transport)
-    with running_cluster(
-        [current_docker()] * 3, has_registry=True, is_on_disk=True, configure=configure, has_workstation=False
-    ) as cluster:
+    settings = {"has_registry": True, "is_on_disk": not options.in_memory, "has_workstation": False}
+    with running_cluster([current_docker()] * 3, configure=configure, **settings) as cluster:
         push_app_images(cluster.registry)
         posts = HeldPosts(cluster, options.files, options.samples)
         steps = {
@@ -464,18 +477,20 @@ def main(options):
             "more-files": posts.measure_more_files,
             "power-cut": lambda: measure_power_cuts(cluster, posts.pair[1]),
         }
-        selected = [part for part in PARTS if part in (options.only or PARTS)]
-        for part in selected:
-            print_progress(f"takeover: {part} ...")
-            began = time.monotonic()
-            try:
-                for measurement in steps[part]():
-                    print_progress("  ".join(filter(None, measurement.cells())))
-                    found.append(measurement)
-            except Exception:  # noqa: BLE001 - the other parts can still use the cluster, which is slow to set up
-                traceback.print_exc()
-                failed.append(part)
-            print_progress(f"takeover: {part} took {time.monotonic() - began:.0f} s")
+        return [part for part in parts if not run_part(part, steps[part], found)]
+
+
+def main(options):
+    """Run the selected parts, and return whether all of them finished."""
+    found = []
+    failed = []
+    selected = [part for part in PARTS if part in (options.only or PARTS)]
+    if "writes" in selected:
+        selected.remove("writes")
+        if not run_part("writes", lambda: measure_held_writes(options), found):
+            failed.append("writes")
+    if selected:
+        failed += run_on_one_cluster(selected, options, found)
 
     show(found)
     if failed:
@@ -487,8 +502,14 @@ if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--only", action="append", choices=PARTS)
     parser.add_argument("--transport", choices=("vxlan", "wireguard"), default="vxlan")
+    parser.add_argument("--in-memory", action="store_true", help="keep the hosts' disks in memory, if there is enough")
     parser.add_argument("--files", type=int, default=100_000, help="files beside Isso's database")
     parser.add_argument("--samples", type=int, default=300, help="POSTs for a p99; a p50 alone takes a third of them")
     parser.add_argument("--upload-mb", type=int, default=1000, help="the size of the large upload")
     parser.add_argument("--minutes", type=float, default=60, help="how long the steady writes last")
+    writes = parser.add_argument_group("the part `writes`")
+    writes.add_argument("--row", action="append", choices=ROWS, help="measure only these rows")
+    writes.add_argument("--seconds", type=float, default=30, help="for each figure; half of it for the large data")
+    writes.add_argument("--no-baseline", action="store_true", help="leave out the last release")
+    writes.add_argument("--full-database", action="store_true", help="write all 5 GB of the large database")
     sys.exit(0 if main(parser.parse_args()) else 1)

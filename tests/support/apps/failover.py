@@ -6,6 +6,7 @@ import os
 import sys
 import threading
 import time
+from pathlib import Path
 
 from node.app_data.pool import content_digest
 from tests.support.hosts.cluster import wait_for
@@ -86,6 +87,13 @@ def digests_of_one_snapshot(site):
     finally:
         for host in hosts:
             host.run("btrfs", "subvolume", "delete", "--commit-after", kept[host])
+
+
+def pool_usage(host):
+    """Return the bytes in use in the host's pool, and those written to it so far."""
+    root = str(host.pool_file.with_name("mnt"))
+    device, used = host.run("findmnt", "-bn", "-o", "SOURCE,USED", root).good().out.split()
+    return int(used), 512 * int(Path("/sys/block", Path(device).name, "stat").read_text().split()[6])
 
 
 def wait_for_alert(cluster, host, words):
