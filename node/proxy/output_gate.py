@@ -16,7 +16,7 @@ import trio
 from node.proxy.errors import BadBodyError, RejectedRequestError, UpstreamLostError
 from node.proxy.http1.body_framing import BodyReader
 from node.proxy.transport.buffered_socket import BufferedSocket
-from node.proxy.upload_window import PAUSE_MAX_S, UploadWindow
+from node.proxy.upload_window import PAUSE_MAX_S, WINDOW_BYTES_MIN, UploadSpeeds, UploadWindow
 from orca.errors import NotAvailableError, OrcaError
 from orca.model.failover import WriteHold
 
@@ -67,11 +67,18 @@ class UploadPacer:
     the response still depends on its own confirmation.
     """
 
-    def __init__(self, confirm_writes: ConfirmWrites, hold: WriteHold | None, client: BufferedSocket) -> None:
+    def __init__(
+        self, confirm_writes: ConfirmWrites, hold: WriteHold | None, client: BufferedSocket, speeds: UploadSpeeds
+    ) -> None:
         self._confirm_writes = confirm_writes
         self._hold = hold
         self._client = client
+        self._speeds = speeds
         self._window = UploadWindow()
+        self._began_at = trio.current_time()
+        self._admitted_bytes = 0
+        self._is_large = False
+        """Whether the body has outgrown the smallest window. Others neither use up a speed nor show one."""
         self._is_stopped = False
         self._pause_scope = trio.CancelScope()
 
@@ -79,9 +86,18 @@ class UploadPacer:
         """Wait until the next piece of the body may be sent. Raises ClientGoneError if the client resets meanwhile."""
         if self._hold is None or self._is_stopped:
             return
+        if not self._is_large and self._admitted_bytes >= WINDOW_BYTES_MIN:
+            self._is_large = True
+            self._window.size_bytes = self._speeds.take_window_bytes(self._hold, trio.current_time())
         if self._window.is_full:
             await self._pause(self._hold)
         self._window.add(piece_bytes)
+        self._admitted_bytes += piece_bytes
+
+    def on_response_confirmed(self) -> None:
+        """Leave the speed of this upload to the next."""
+        if self._hold is not None and self._is_large:
+            self._speeds.record(self._hold, self._admitted_bytes, self._began_at, trio.current_time())
 
     def stop(self) -> None:
         """End the present pause, and make no more."""

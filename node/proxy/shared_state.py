@@ -36,6 +36,7 @@ from node.proxy.routing.weighted_round_robin import TurnCounter
 from node.proxy.transport.buffered_socket import BufferedSocket, Connected, is_secure
 from node.proxy.transport.upstream_pool import UpstreamPool
 from node.proxy.transport.wasm_direct_calls import InProcessReplicas
+from node.proxy.upload_window import UploadSpeeds
 from orca.clock_rng_ids import Clock, Rng
 from orca.model.failover import WriteHold
 from orca.model.ids import AllocationId, ServiceId
@@ -108,6 +109,7 @@ class ProxyState:
         self.access_control = AccessControl(clock)
         self.outliers = OutlierDetector()
         self._held_backlog = SharedBacklog()
+        self._upload_speeds = UploadSpeeds()
         self._holding: set[ServiceId] = set()
         self._budget = RetryBudget()
         self._unsent_retries = 0
@@ -487,13 +489,17 @@ class ProxyState:
         """Return the queue for a stream to `client` that is confirmed under `hold`."""
         return HeldOutput(client, hold, self.confirm_writes, self._held_backlog)
 
+    def upload_pacer(self, client: BufferedSocket, hold: WriteHold | None) -> UploadPacer:
+        """Return the pacer for what `client` sends under `hold`."""
+        return UploadPacer(self.confirm_writes, hold, client, self._upload_speeds)
+
     def tunnel_gate(
         self, client: BufferedSocket, hold: WriteHold | None, is_held_now: Callable[[], bool]
     ) -> TunnelGate:
         """Return the gate of a tunnel that began under `hold`. `is_held_now` tells whether a new one would be held."""
         if hold is None:
             return TunnelGate(is_outdated=lambda: bool(self._holding) and is_held_now())
-        return TunnelGate(self.held_output(client, hold), UploadPacer(self.confirm_writes, hold, client))
+        return TunnelGate(self.held_output(client, hold), self.upload_pacer(client, hold))
 
     def is_held(self, head: RequestHead) -> bool:
         """Return whether the route for `head` holds output."""

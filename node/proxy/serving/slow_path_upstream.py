@@ -54,6 +54,9 @@ class Exchange:
     `has_responded` is set just before the final response starts; after that, a failure can only abort it.
     """
 
+    _pacer: UploadPacer | None = None
+    """Set if the body did not arrive with the head."""
+
     def __init__(
         self,
         traffic: ProxyState,
@@ -329,6 +332,8 @@ class Exchange:
         # Only now, because the pool must know how long a connection has really been idle.
         if self._withheld is not None:
             await self._confirm()
+            if self._pacer is not None:
+                self._pacer.on_response_confirmed()
             await self._client.send(self._withheld())
         return self._keep_alive and self.is_request_read
 
@@ -430,7 +435,8 @@ class Exchange:
         """Upload the request body while relaying the response."""
         failure: UpstreamLostError | ClientGoneError | RejectedRequestError | None = None
         is_reusable = False
-        pacer = UploadPacer(self._traffic.confirm_writes, self._hold, self._client)
+        pacer = self._traffic.upload_pacer(self._client, self._hold)
+        self._pacer = pacer
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._upload, wire, payload, pacer, nursery.cancel_scope)
             try:
