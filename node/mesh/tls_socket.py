@@ -1,15 +1,14 @@
-"""TLS directly on a non-blocking `ssl.SSLSocket`, without trio's stream layer.
+"""TLS on a non-blocking socket, without trio's stream layer.
 
-Reading each 16 KiB record from the socket is cheaper than passing large chunks through an `ssl.SSLObject` (0.95 against
-1.25 CPU seconds per GB; writing costs the same). TCP_CORK keeps the records of one batch from becoming separate
-packets.
+Records are encrypted and decrypted in memory, so that one system call moves a whole batch. An `ssl.SSLSocket` makes one
+for each record of 16 KiB, and with packets of the usual size, each of those passes through the network stack and wakes
+the peer. Between two network namespaces, that takes almost three times the CPU time.
 
-Everything except waiting is synchronous, so all connections on a thread share one receive buffer.
+Everything except waiting is synchronous, so all connections on a thread share the receive buffers.
 """
 
 import socket
 import ssl
-from collections import deque
 from contextlib import suppress
 from typing import Final
 
@@ -24,33 +23,36 @@ UNACKNOWLEDGED_S: Final = 15.0
 """The connection is dropped if sent data stays unacknowledged this long."""
 _TCP_NOTSENT_LOWAT: Final = 25
 _RECORD_BYTES: Final = 16 * 1024
-"""The maximum record size; reading this much leaves nothing buffered in OpenSSL."""
+"""The maximum record size."""
 
-_plain: Final = memoryview(bytearray(RECEIVE_BYTES + _RECORD_BYTES))
+_encrypted: Final = memoryview(bytearray(RECEIVE_BYTES))
+_plain: Final = memoryview(bytearray(RECEIVE_BYTES + 3 * _RECORD_BYTES))
+"""It has room for one read, for an incomplete record before it, and for what the handshake has read beyond its end."""
 
 
 class TlsPipe:
     """A TLS connection. Any method may raise NodeUnreachableError, ForbiddenError or PeerProtocolError."""
 
     def __init__(self, sock: socket.socket, context: ssl.SSLContext, *, is_server: bool) -> None:
-        try:
-            self.socket = context.wrap_socket(sock, server_side=is_server, do_handshake_on_connect=False)
-        except OSError as error:
-            sock.close()
-            raise _translated(error) from error
-        self._unsent: deque[bytes | memoryview] = deque()
+        self.socket = sock
+        self._incoming = ssl.MemoryBIO()
+        self._outgoing = ssl.MemoryBIO()
+        self._tls = context.wrap_bio(self._incoming, self._outgoing, server_side=is_server)
+        self._unsent = memoryview(b"")
+        """Encrypted bytes that the kernel has yet to accept."""
+        self._read_error: OSError | None = None
         self._is_over = False
         self._is_down = False
 
     @property
     def alpn(self) -> str | None:
         """The negotiated ALPN protocol."""
-        return self.socket.selected_alpn_protocol()
+        return self._tls.selected_alpn_protocol()
 
     @property
     def certificate(self) -> bytes | None:
         """The peer's leaf certificate in DER, or None if it sent none."""
-        return self.socket.getpeercert(binary_form=True)
+        return self._tls.getpeercert(binary_form=True)
 
     @property
     def has_unsent(self) -> bool:
@@ -60,21 +62,34 @@ class TlsPipe:
     async def handshake(self, gate: trio.Lock) -> None:
         """Perform the handshake. `gate` serializes the CPU-heavy steps, so that other tasks run in between."""
         while True:
-            wait = trio.lowlevel.wait_readable
             async with gate:
-                try:
-                    self.socket.do_handshake()
-                except ssl.SSLWantReadError:
-                    pass
-                except ssl.SSLWantWriteError:
-                    wait = trio.lowlevel.wait_writable
-                except OSError as error:
-                    with suppress(OrcaError):
-                        self._discard_input()  # or the peer gets a reset instead of the TLS alert
-                    raise _translated(error) from error
-                else:
-                    return
-            await wait(self.socket)
+                is_complete = self._advance_handshake()
+            await self.drain()
+            if is_complete:
+                return
+
+            await trio.lowlevel.wait_readable(self.socket)
+            self._fill(_RECORD_BYTES)
+            if self._read_error is not None:
+                raise _translated(self._read_error) from self._read_error
+            if self._is_over:
+                raise NodeUnreachableError("the peer closed the connection")
+
+    def _advance_handshake(self) -> bool:
+        """Process what has arrived, and return whether the handshake is complete."""
+        try:
+            self._tls.do_handshake()
+        except ssl.SSLWantReadError:
+            self._collect_output()
+            return False
+        except OSError as error:
+            self._collect_output()
+            with suppress(OrcaError):
+                self.flush()
+                self._discard_input()  # or the peer gets a reset instead of the TLS alert
+            raise _translated(error) from error
+        self._collect_output()
+        return True
 
     def receive(self) -> memoryview | None:
         """Return available data (possibly empty), or None at end of stream; valid only until the next await."""
@@ -82,28 +97,55 @@ class TlsPipe:
             return None
         if self._is_down:
             return self._discard_input()
-        read, size = self.socket.read, 0
+
+        size = 0
+        if self._read_error is None:
+            self._fill(RECEIVE_BYTES)
+            size = self._decrypt()
+        if size:
+            return _plain[:size]  # the next call reports an error or an end that follows this data
+        if self._read_error is not None:
+            raise _translated(self._read_error) from self._read_error
+        return None if self._is_over else _plain[:0]
+
+    def _fill(self, bytes_max: int) -> None:
+        """Pass what the socket has to OpenSSL, or note its end or its error."""
         try:
-            while size < RECEIVE_BYTES:
-                count: int | bytes = read(_RECORD_BYTES, _plain[size:])
+            count = self.socket.recv_into(_encrypted, bytes_max)
+        except BlockingIOError:
+            return
+        except OSError as error:
+            self._read_error = error
+            return
+
+        if count:
+            self._incoming.write(_encrypted[:count])
+        else:
+            self._is_over = True
+
+    def _decrypt(self) -> int:
+        """Decrypt every complete record into `_plain`, and return their size. The socket would not signal one later."""
+        size = 0
+        try:
+            while True:
+                count: int | bytes = self._tls.read(_RECORD_BYTES, _plain[size:])
                 assert isinstance(count, int), "read() into a buffer returns a count"
                 if not count:
                     self._is_over = True
                     break
                 size += count
-        except (ssl.SSLWantReadError, ssl.SSLWantWriteError):
+        except ssl.SSLWantReadError:
             pass
         except (ssl.SSLZeroReturnError, ssl.SSLEOFError):
             self._is_over = True
         except OSError as error:
-            if not size:
-                raise _translated(error) from error
-        return None if self._is_over and not size else _plain[:size]
+            self._read_error = error
+        return size
 
     def _discard_input(self) -> memoryview | None:
         """Read and discard raw bytes; return None at end of stream."""
         try:
-            count = socket.socket.recv_into(self.socket, _plain)
+            count = self.socket.recv_into(_encrypted)
         except BlockingIOError:
             return _plain[:0]
         except OSError as error:
@@ -113,29 +155,30 @@ class TlsPipe:
     def send(self, *parts: bytes | memoryview) -> None:
         """Encrypt `parts` and write what fits; must not be called while `has_unsent`."""
         assert not self._unsent, "flush first"
-        self._unsent.extend(parts)
-        if len(parts) == 1:
-            self.flush()
-            return
         try:
-            self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, 1)
-            self.flush()
-            self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, 0)
+            for part in parts:
+                self._tls.write(part)
         except OSError as error:
             raise _translated(error) from error
+        self._collect_output()
+        self.flush()
+
+    def _collect_output(self) -> None:
+        """Move what OpenSSL has produced behind the unsent data."""
+        self._unsent = memoryview(bytes(self._unsent) + self._outgoing.read())
 
     def flush(self) -> None:
         """Write as much unsent data as the kernel accepts."""
-        unsent = self._unsent
+        if not self._unsent:
+            return
         try:
-            while unsent:
-                written = self.socket.send(unsent[0])
-                assert written == len(unsent[0]), "TLS writes are all or nothing"
-                unsent.popleft()
-        except ssl.SSLWantWriteError:
-            pass
+            written = self.socket.send(self._unsent)
+        except BlockingIOError:
+            return
         except OSError as error:
             raise _translated(error) from error
+        # An empty slice would keep the whole batch in memory.
+        self._unsent = self._unsent[written:] or memoryview(b"")
 
     async def send_all(self, data: bytes) -> None:
         """Encrypt `data` and wait until the kernel has accepted all of it."""
@@ -157,7 +200,10 @@ class TlsPipe:
         """
         self._is_down = True
         with suppress(OSError, ValueError):  # do not wait for the peer's close_notify
-            self.socket.unwrap()
+            self._tls.unwrap()
+        self._collect_output()
+        with suppress(OrcaError):
+            self.flush()
         with suppress(OSError):  # already disconnected
             self.socket.shutdown(socket.SHUT_WR)
 
