@@ -6,7 +6,7 @@ import os
 import stat
 import struct
 from collections.abc import Callable, Generator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Final
 
@@ -19,23 +19,40 @@ _SET_FLAGS: Final = 0x40086602
 _COMPRESSION_FLAGS: Final = 0x4 | 0x400
 COMPRESSION_XATTR: Final = b"btrfs.compression"
 """`chattr +c` sets it. btrfs rejects both for a file without checksums, so a standby may have to do without them."""
+WRITEBACK_BYTES: Final = 4 * 2**20
+"""The disk gets a file's data in steps of this size. It then works while more arrives, and not only at the sync."""
 
 
 class FileChanges:
-    """Changes the files of one snapshot. `find_snapshot` returns the path of the snapshot with a given UUID."""
+    """Changes the files of one snapshot. `find_snapshot` returns the path of the snapshot with a given UUID.
+
+    A file stays open while consecutive commands change its contents, so call `close` after the last one.
+    """
 
     def __init__(self, find_snapshot: Callable[[bytes], Path]) -> None:
         self._find_snapshot = find_snapshot
         self.flags_of_new_files: dict[int, int] = {}
         """The flags that files get when they are created, by the owner's inode number."""
+        self._open_path: bytes | None = None
+        self._open_file = -1
+        self._closing = ExitStack()
+        self._unflushed_bytes = 0
+
+    def close(self) -> None:
+        """Close the file that the last command has left open, if any."""
+        self._open_path = None
+        self._unflushed_bytes = 0
+        self._closing.close()
 
     def apply(self, kind: Kind, attributes: Attributes) -> None:
         """Apply one command. Raises InvalidStreamError if it is not a change of a file."""
         path = attributes.path()
+        if kind in {Kind.WRITE, Kind.HOLE, Kind.CLONE, Kind.TRUNCATE}:
+            self._change_contents(self._open(path), kind, attributes)
+            return
+
+        self.close()  # after any other command, the same path may name another file
         match kind:
-            case Kind.WRITE | Kind.HOLE | Kind.CLONE | Kind.TRUNCATE:
-                with _opened_file(path, os.O_WRONLY) as file:
-                    self._change_contents(file, kind, attributes)
             case Kind.MKFILE | Kind.MKDIR | Kind.MKNOD | Kind.MKFIFO | Kind.MKSOCK | Kind.SYMLINK:
                 self._create(path, kind, attributes)
             case Kind.RENAME:
@@ -48,6 +65,13 @@ class FileChanges:
                 os.rmdir(path)
             case _:
                 _change_metadata(path, kind, attributes)
+
+    def _open(self, path: bytes) -> int:
+        if path != self._open_path:
+            self.close()
+            self._open_file = self._closing.enter_context(_opened_file(path, os.O_WRONLY))
+            self._open_path = path
+        return self._open_file
 
     def _create(self, path: bytes, kind: Kind, attributes: Attributes) -> None:
         """Create a file of any type. Later commands give it its name, owner and mode."""
@@ -82,7 +106,9 @@ class FileChanges:
 
         offset = attributes.number(Attribute.FILE_OFFSET)
         if kind is Kind.WRITE:
-            _write(file, offset, attributes.raw(Attribute.DATA))
+            data = attributes.raw(Attribute.DATA)
+            _write(file, offset, data)
+            self._flush_when_due(file, len(data))
         elif kind is Kind.HOLE:
             _make_hole(file, offset, attributes.number(Attribute.SIZE))
         else:
@@ -91,6 +117,13 @@ class FileChanges:
             source_path = os.path.join(bytes(snapshot), attributes.path(Attribute.CLONE_PATH))
             with _opened_file(source_path, os.O_RDONLY) as source:
                 _clone(source, source_offset, file, offset, attributes.number(Attribute.CLONE_LENGTH))
+
+    def _flush_when_due(self, file: int, written_bytes: int) -> None:
+        self._unflushed_bytes += written_bytes
+        if self._unflushed_bytes >= WRITEBACK_BYTES:
+            # This starts the writes without waiting for them, and frees the pages of those that have ended.
+            os.posix_fadvise(file, 0, 0, os.POSIX_FADV_DONTNEED)
+            self._unflushed_bytes = 0
 
 
 def change_flags(path: bytes, flags: int, parent: Path) -> None:

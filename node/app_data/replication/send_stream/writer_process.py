@@ -54,6 +54,7 @@ class NewSnapshot:
         if self._origin is None:
             self._begin(kind, attributes)
         elif kind is Kind.END:
+            self._files.close()
             self._has_ended = True
         else:
             self._files.apply(kind, attributes)
