@@ -39,6 +39,11 @@ STALL_TIMEOUT_S: Final = 600.0
 RETRY_S: Final = 1.0
 TURN_S: Final = 1.0
 """How long a standby waits for a snapshot that is being read, before it gets a new one instead."""
+GIVE_WAY_S: Final = 1.0
+"""For this long from its start, a stream pauses while another standby gets a later snapshot.
+
+Responses wait only for the later one, and both share the link. The limit keeps the second standby from falling behind.
+"""
 COMPARISON_RETRY_S: Final = 60.0
 WHOLE_AFTER_FAILURES: Final = 3
 """After so many increments that a standby could not apply, it gets the whole snapshot."""
@@ -257,7 +262,15 @@ class Sender:
         lane.on_stream_answered(parent)
 
     async def _send(self, stream: ChunkStream, lane: Lane, snapshot: SnapshotId, parent: SnapshotId | None) -> None:
+        gives_way_until = trio.current_time() + GIVE_WAY_S
+
+        def is_latest_being_read() -> bool:
+            return snapshot == max(self._being_read)
+
         async def send(chunk: bytes) -> None:
+            if trio.current_time() < gives_way_until and not is_latest_being_read():
+                with trio.move_on_at(gives_way_until):
+                    await self.wait_until(is_latest_being_read)
             await stream.send(chunk)
             lane.on_data_sent(len(chunk))
             lane.heard_at = trio.current_time()
