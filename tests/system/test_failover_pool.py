@@ -28,7 +28,8 @@ from node.app_data.replication import lease
 from node.app_data.replication.messages import Inventory, read_offer
 from node.app_data.replication.receiver import Receiver
 from node.app_data.replication.record_changes import with_taken
-from node.app_data.replication.sender import Sender
+from node.app_data.replication.sender import GIVE_WAY_S, Sender
+from node.app_data.replication.shipping import Lane
 from node.app_data.volumes.transfer.rsync import copy_locally
 from node.core.clock_and_ids import SystemClock, SystemIds
 from node.core.wakeup import Wakeup
@@ -252,6 +253,22 @@ async def test_standby_that_stalls_in_a_snapshot_does_not_keep_it_from_the_other
         await pair.sender.wait_until(lambda: pair.sender.shipping.is_confirmed(ticket))
         assert ((pair.copy / "file").read_bytes(), lanes["standby"].failures) == (content, 0)
         assert pair.standby.record.newest > lanes["second"].sending.snapshot
+
+
+async def test_stream_gives_way_to_a_later_snapshot_only_for_a_while(directory):
+    async with shipping_pair(directory, others=("second",)) as pair:
+        await pair.confirm()
+        earlier = pair.owner.record.newest
+        await pair.sender.wait_for_standbys()
+        sent_at = []
+
+        async def send(_chunk):
+            sent_at.append(trio.current_time())
+
+        began_at = trio.current_time()
+        with pair.sender._reading(earlier), pair.sender._reading(pair.owner.record.next_snapshot()):
+            await pair.sender._send(SimpleNamespace(send=send), Lane(), earlier, None)
+        assert sent_at[0] >= began_at + GIVE_WAY_S
 
 
 async def test_reads_take_no_snapshot(directory):

@@ -157,6 +157,24 @@ async def test_stream_that_is_cut_off_is_not_marked_as_received(project, cut_byt
         assert subvolumes.describe(standby.snapshots / "1").is_received
 
 
+async def test_write_goes_to_the_file_that_has_its_path_now(project):
+    def write(text):
+        return (Kind.WRITE, {Attribute.PATH: b"file", Attribute.FILE_OFFSET: 0, Attribute.DATA: text})
+
+    commands = [
+        (Kind.SUBVOL, {Attribute.PATH: b"1", Attribute.UUID: b"u" * 16, Attribute.CTRANSID: 1}),
+        (Kind.MKFILE, {Attribute.PATH: b"file", Attribute.INODE: 257}),
+        (Kind.MKFILE, {Attribute.PATH: b"draft", Attribute.INODE: 258}),
+        write(b"replaced"),
+        (Kind.RENAME, {Attribute.PATH: b"draft", Attribute.PATH_TO: b"file"}),
+        write(b"kept"),
+        (Kind.END, {}),
+    ]
+    async with project() as running:
+        await running.standby.write(MAGIC, *(encode_command(*command) for command in commands))
+        assert (running.standby.snapshots / "1/file").read_bytes() == b"kept"
+
+
 async def test_link_in_a_stream_does_not_lead_out_of_the_snapshots(project, tmp_path):
     outside = tmp_path / "outside"
     outside.write_text("the host's")

@@ -68,6 +68,28 @@ async def test_upload_pauses_after_each_window_and_arrives_intact(monkeypatch):
         assert standby.holds == [HOLD] * 3
 
 
+async def test_upload_begins_with_the_speed_of_the_last_one_that_was_confirmed(monkeypatch):
+    monkeypatch.setattr(upload_window, "PAUSE_TARGET_S", 600)  # so that any speed allows a window above the body
+    async with proxy_world() as world:
+        await serve(world)
+        standby = Standby(world)
+
+        async def upload(size_bytes, *verdicts):
+            """Return the status of an upload, which must ask for exactly so many confirmations."""
+            standby.holds.clear()
+            for verdict in verdicts:
+                standby.answer(verdict)
+            client = await start_upload(world, request(body=bytes(size_bytes)))
+            response = await client.answer()
+            assert standby.holds == [HOLD] * len(verdicts)
+            return int(response.split()[1])
+
+        assert await upload(2 * MIB, True, True) == 200
+        assert await upload(MIB // 2, True) == 200, "a small one leaves the speed to the next"
+        assert await upload(2 * MIB, False) == 504
+        assert await upload(2 * MIB, True, True) == 200
+
+
 async def test_upload_does_not_pause_between_its_last_byte_and_its_last_chunk():
     async def read_chunks(peer):
         await peer.until(b"\r\n0\r\n\r\n")

@@ -1,11 +1,14 @@
 """The window of a paced upload follows the standby's speed."""
 
 import pytest
+from msgspec.structs import replace
 
-from node.proxy.upload_window import UploadWindow
+from node.proxy.upload_window import REMEMBERED_S, UploadSpeeds, UploadWindow
+from orca.model.failover import WriteHold
 
 KIB = 1024
 MIB = 1024 * KIB
+HOLD = WriteHold(project="shop", group="g", epoch=1, timeout_s=10)
 
 
 def test_window_is_full_after_a_mebibyte_and_empty_after_a_confirmation():
@@ -45,3 +48,23 @@ def test_pause_settles_at_half_a_second(bytes_per_s):
         pause_s = 0.05 + window.size_bytes / bytes_per_s
         window.on_confirmed(pause_s)
     assert pause_s == pytest.approx(0.5, rel=0.01)
+
+
+@pytest.mark.parametrize(("took_s", "size_bytes"), [(0.1, 32 * MIB), (2.0, 5 * MIB), (60.0, MIB)])
+def test_first_window_is_half_a_second_of_the_last_upload(took_s, size_bytes):
+    speeds = UploadSpeeds()
+    speeds.record(HOLD, 20 * MIB, 0.0, took_s)
+    assert speeds.take_window_bytes(HOLD, took_s) == size_bytes
+
+
+def test_speed_serves_only_one_upload():
+    speeds = UploadSpeeds()
+    speeds.record(HOLD, 20 * MIB, 0.0, 1.0)
+    assert [speeds.take_window_bytes(HOLD, 1.0) for _ in range(2)] == [10 * MIB, MIB]
+
+
+def test_speed_serves_neither_another_owner_nor_a_much_later_upload():
+    speeds = UploadSpeeds()
+    speeds.record(HOLD, 20 * MIB, 0.0, 1.0)
+    assert speeds.take_window_bytes(replace(HOLD, epoch=2), 1.0) == MIB
+    assert speeds.take_window_bytes(HOLD, 1.0 + REMEMBERED_S) == MIB
