@@ -51,7 +51,7 @@ class FrameReader:
             body = start + _HEAD_BYTES
             if end - body < length:
                 break
-            frames.append(bytes(held[body : body + length]))
+            frames.append(bytes(memoryview(held)[body : body + length]))
             start = body + length
         if start:
             del held[:start]

@@ -3,7 +3,7 @@
 import subprocess
 from collections.abc import Awaitable, Callable
 from pathlib import Path
-from typing import TypeAlias
+from typing import Final, TypeAlias
 
 import trio
 
@@ -12,8 +12,11 @@ from node.app_data.replication.send_stream.commands import InvalidStreamError
 from node.app_data.replication.send_stream.extension import HoleFinder, opening
 from node.app_data.replication.send_stream.file_flags import changed_flags
 from node.app_data.volumes.transfer.local_volumes import on_disk
-from node.app_data.volumes.transfer.rsync import CHUNK_BYTES, child_process, enlarge_buffer, read_start, run_together
+from node.app_data.volumes.transfer.rsync import child_process, enlarge_buffer, read_start, run_together
 from orca.errors import ConflictError
+
+CHUNK_BYTES: Final = 192 * 1024
+"""Each chunk is copied several times on its way. For a larger one, `malloc` would get new pages for every copy."""
 
 Send: TypeAlias = Callable[[bytes], Awaitable[None]]
 
