@@ -122,6 +122,19 @@ async def test_compression_is_kept_where_the_standby_can_compress_and_never_fail
         await running.replicate()
 
 
+async def test_directory_that_loses_compression_can_lose_copy_on_write_in_the_same_snapshot(project):
+    async with project() as running:
+        directory = running.owner.volume / "directory"
+        directory.mkdir()
+        await btrfs.run("chattr", "+c", directory)
+        await running.replicate()
+
+        await btrfs.run("chattr", "-c", directory)
+        await btrfs.run("chattr", "+C", directory)
+        copy = await running.replicate()
+        assert flags_of(copy / "directory") == flags_of(directory)
+
+
 async def test_former_owner_accepts_an_increment_that_clones_from_its_own_snapshot(project):
     async with project() as running:
         (running.owner.volume / "file").write_bytes(os.urandom(8 * MIB))

@@ -255,6 +255,9 @@ def _set_flags(path: bytes, flags: int) -> None:
             # btrfs rejects compression beside `+C`, and for a file without checksums even if that has inherited it.
             if error.errno != errno.EINVAL:
                 raise
+            # It also rejects `+C` in the same call that turns compression off.
+            uncompressed = _flags_of(descriptor) & ~_COMPRESSION_FLAGS
+            fcntl.ioctl(descriptor, _SET_FLAGS, struct.pack("=I", uncompressed))
             fcntl.ioctl(descriptor, _SET_FLAGS, struct.pack("=I", others & ~_COMPRESSION_FLAGS | flags))
     finally:
         os.close(descriptor)
