@@ -89,6 +89,8 @@ class WebhookListener:
         """Check the branch at its interval, and try a commit that has met an obstacle again at growing intervals."""
         seen: str | None = None
         pause_s, retry_at = 0.0, 0.0
+        if not first.poll_s:  # only a failure has started this, and may have happened just now
+            await trio.sleep(RETRIES.first_s)
         while is_poller() and (hook := self._deployer.current(first)) is not None and (hook.poll_s or hook.fetch_error):
             if not hook.is_disabled and hook.id not in self._running:
                 async with self._polls:

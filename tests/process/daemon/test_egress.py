@@ -163,7 +163,8 @@ def test_webhook_reaches_only_the_git_host_of_an_admin_and_none_that_it_redirect
         node.cli("--token", token, "webhook", "run", "own").good()
         (failure,) = until(lambda: [one for one in node.events() if one["kind"] == "webhook.failed"], "it fails")
     assert f"denied access to 127.0.0.1 port {internal.server_port}" in failure["message"]
-    assert (len(host.requests), internal.connections) == (1, 0)
+    # The webhook tries again after some seconds, so a slow run sees the same request more than once.
+    assert (len(set(host.requests)), internal.connections) == (1, 0)
 
 
 def test_unchanged_image_costs_no_manifest_get(node, run, internal):

@@ -10,13 +10,14 @@ from msgspec.structs import replace
 from consensus.state.commands.base import SCHEMA
 from consensus.state.records import WebhookRecord
 from node.core.proposer import Proposer
+from node.core.wakeup import Wakeup
 from node.services.git import webhook_deployer
 from node.services.git.fetch_and_deploy import CommitOrder, check_source, hook_environment
 from node.services.git.push_receiver import PushReceiver
 from node.services.git.remote_checkout import RemoteCheckout
 from node.services.git.webhook_deployer import WebhookDeployer
 from node.services.git.webhook_listener import WebhookListener
-from node.services.git.webhook_policy import Trigger, has_news
+from node.services.git.webhook_policy import RETRIES, Trigger, has_news
 from orca.cli.git_hook import parse_push_options
 from orca.commit_outcome import CommitOutcome
 from orca.errors import ConflictError, DeployFailedError, ForbiddenError, InvalidRequestError, to_body
@@ -159,3 +160,18 @@ async def test_poll_tries_each_head_once_and_reports_an_outage_once(tmp_path, mo
     assert await poll("early") == (["early", "early"], [EventKind.WEBHOOK_FAILED])
     del errors["early"]
     assert await poll("early") == (["early"], [EventKind.WEBHOOK_DEPLOYED])
+
+
+async def test_failed_fetch_is_not_tried_again_at_once(autojump_clock, nursery, monkeypatch):
+    world = world_with(replace(HOOK, credentials=None, error="the git host is down"))
+    asked_at = []
+
+    async def read_head(*_):
+        asked_at.append(trio.current_time())
+        raise ForbiddenError("down")
+
+    monkeypatch.setattr(WebhookDeployer, "_source", read_head)
+    webhooks = WebhookListener(WebhookDeployer(Proposer(world, world, world), None, None, None, None))
+    nursery.start_soon(webhooks.poll, Wakeup(), lambda: True)
+    await trio.sleep(1.5 * RETRIES.first_s)
+    assert asked_at == [RETRIES.first_s]
