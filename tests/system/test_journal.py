@@ -155,7 +155,7 @@ async def test_power_cut_at_each_step_of_a_confirmation_loses_no_confirmed_write
             power.cut_after(member_store, "write_durably", "a record is stored")
             power.cut_after(JournalFile, "clear", "the journal is cleared")
             await pair.confirm()
-            await until(lambda: power.cuts[-1][0] == "the journal is cleared")
+            await until(lambda: any(step == "the journal is cleared" for step, _, _ in power.cuts))
             await pair.owner.flush()
 
             # The same steps once more, now with a replay instead of the owner's stream.
