@@ -53,9 +53,12 @@ class CountingWriter:
         """Take steps at random moments. Blocks."""
         for _ in range(steps):
             time.sleep(self._rng.uniform(0, 2 * within_s / steps))
-            self._ways.append(self._rng.choice(self.WAYS))
-            self._store(self._ways[-1], len(self._ways))
-            self.finished = len(self._ways)
+            self.take_step(self._rng.choice(self.WAYS))
+
+    def take_step(self, way):
+        self._ways.append(way)
+        self._store(way, len(self._ways))
+        self.finished = len(self._ways)
 
     def _store(self, way, step):
         path = self.directory / way

@@ -76,9 +76,12 @@ class PatchRounds:
             assert [path.name for path in patched.iterdir()] == ["volume"]
             assert differences(describe(self.volume), describe(patched / "volume")) == {}
             if against_a_snapshot:
-                base = self._newest_on(self.project.standby)
-                await self.take_snapshot()
-                assert find_difference(base, patched, self._newest_on(self.project.standby)) == ""
+                await self.compare_with_a_new_snapshot(patched)
+
+    async def compare_with_a_new_snapshot(self, patched):
+        base = self._newest_on(self.project.standby)
+        await self.take_snapshot()
+        assert find_difference(base, patched, self._newest_on(self.project.standby)) == ""
 
     async def finish_round(self):
         """Send and check a patch, or else send a snapshot. Return whether it was a patch."""
@@ -88,6 +91,15 @@ class PatchRounds:
         else:
             await self.take_snapshot()
         return is_patch
+
+    async def finish_with_a_comparison(self):
+        assert await self.make_patch(), self.refusals
+        await self.check(against_a_snapshot=True)
+
+    async def commit_for_another_project(self):
+        with (self.project.owner.live.parent / "neighbour").open("ab") as file:
+            file.write(b"its own data")
+        await btrfs.run("sync", "-f", self.volume)
 
     async def take_over(self):
         """Let the standby continue from its patches. The former owner gets them too, as another standby would."""
@@ -103,7 +115,7 @@ class PatchRounds:
 
 
 @asynccontextmanager
-async def patch_rounds(directory, seed):
+async def patch_rounds(directory, seed=0):
     """Yield the rounds of an empty volume. The lowest bits of `seed` choose the kind of file system."""
     node_bytes = 16384 if seed & 1 else 4096
     lacks_checksums = {"owner": seed & 2, "standby": seed & 4}

@@ -8,7 +8,6 @@ import faulthandler
 import os
 import random
 import shutil
-import sqlite3
 import time
 from contextlib import closing
 
@@ -41,12 +40,6 @@ def log(text):
     print(text, flush=True)  # noqa: T201
 
 
-async def commit_for_another_project(rounds):
-    with (rounds.project.owner.live.parent / "neighbour").open("ab") as file:
-        file.write(b"its own data")
-    await btrfs.run("sync", "-f", rounds.volume)
-
-
 async def random_operations(rounds):
     """Any changes, in chains of patches of any length, with takeovers and with what else happens in a pool."""
     rng = rounds.rng
@@ -60,7 +53,7 @@ async def random_operations(rounds):
         for _ in range(60):
             log(operations.perform(rounds.volume, rng.choice((0, 1, 2, 4, 8))))
             if rng.random() < 0.2:
-                await commit_for_another_project(rounds)
+                await rounds.commit_for_another_project()
                 log(operations.perform(rounds.volume, 2))
             if rng.random() < 0.03:  # a pool that shrinks moves its extents
                 await btrfs.run("btrfs", "balance", "start", "--full-balance", rounds.volume)
@@ -88,12 +81,15 @@ async def long_chain_in_few_files(rounds):
         operations.names = [name for name in operations.names if any(word in name for word in words)]
         operations.names.remove("do_empty_and_toggle_copy_on_write")
         for number in range(120):
+            if rng.random() < 0.2:
+                log(operations.perform(rounds.volume, 1))
+                await rounds.commit_for_another_project()
             log(operations.perform(rounds.volume, rng.randint(1, 3)))
             if not await rounds.make_patch():
                 await rounds.take_snapshot()
             elif number % 3 == 0:
                 await rounds.check()
-    await finish_with_a_comparison(rounds)
+    await rounds.finish_with_a_comparison()
     return 0.9
 
 
@@ -127,7 +123,7 @@ async def large_directory(rounds):
         names.append(f"renamed in round {number}")
         (rounds.volume / names.pop(rng.randrange(len(names) - 1))).rename(rounds.volume / names[-1])
         await rounds.finish_round()
-    await finish_with_a_comparison(rounds)
+    await rounds.finish_with_a_comparison()
     return 0.5
 
 
@@ -161,7 +157,7 @@ async def fragmented_file(rounds):
                 case _:
                     fallocate(path, change, offset, length)
         await rounds.finish_round()
-    await finish_with_a_comparison(rounds)
+    await rounds.finish_with_a_comparison()
     return 0.5
 
 
@@ -185,7 +181,7 @@ async def concurrent_writers(rounds):
                 for writer in (first, second):
                     nursery.start_soon(trio.to_thread.run_sync, writer.write, rng.choice((1, 3, 10, 30)), within_s)
                 if rng.random() < 0.2:
-                    nursery.start_soon(commit_for_another_project, rounds)
+                    nursery.start_soon(rounds.commit_for_another_project)
                 await trio.sleep(rng.uniform(0, within_s))
                 if rng.random() < 0.15:
                     await rounds.take_snapshot()
@@ -196,13 +192,8 @@ async def concurrent_writers(rounds):
                 async with rounds.patched_copy() as patched:
                     for writer, step in finished.items():
                         assert writer.instant_of(patched / "volume" / writer.directory.name) >= step
-        await finish_with_a_comparison(rounds)
+        await rounds.finish_with_a_comparison()
     return 0.15
-
-
-async def finish_with_a_comparison(rounds):
-    assert await rounds.make_patch()
-    await rounds.check(against_a_snapshot=True)
 
 
 SCENARIOS = (random_operations, long_chain_in_few_files, large_directory, fragmented_file, concurrent_writers)
@@ -242,30 +233,3 @@ async def test_patched_copy_equals_the_live_data_with_fresh_seeds(tmp_path):
 
     # One seed may happen to give `chattr +C` to the whole volume.
     assert had_enough_patches.count(True) > len(had_enough_patches) / 2
-
-
-@pytest.mark.parametrize("journal_mode", ["delete", "wal"])
-async def test_sqlite_needs_no_snapshot(tmp_path, journal_mode):
-    async with patch_rounds(tmp_path, 0) as rounds:
-        with closing(sqlite3.connect(rounds.volume / "app.db", isolation_level=None)) as database:
-            database.execute(f"pragma journal_mode = {journal_mode}")
-            database.execute("pragma wal_autocheckpoint = 10")
-            database.execute("create table notes (text blob)")
-            for number in range(20):
-                database.execute("insert into notes values (randomblob(?))", (500 * number,))
-                assert await rounds.finish_round(), rounds.refusals
-        await finish_with_a_comparison(rounds)
-
-
-async def test_replaced_files_and_rotated_logs_need_no_snapshot(tmp_path):
-    async with patch_rounds(tmp_path, 7) as rounds:
-        volume = rounds.volume
-        for number in range(20):
-            (volume / "settings.new").write_text(f"version {number}\n" * 100 * number)
-            (volume / "settings.new").rename(volume / "settings")
-            with (volume / "log").open("a") as file:
-                file.write("a request\n" * 100)
-            if number % 7 == 6:
-                (volume / "log").rename(volume / "log.1")
-            assert await rounds.finish_round(), rounds.refusals
-        await finish_with_a_comparison(rounds)

@@ -20,7 +20,7 @@ TIMEOUT_S = 3600
 LINUX_6_1_TESTS = """
     tests/system/test_pool_direct_io.py tests/system/test_pool_mount.py tests/system/test_pool_space.py
     tests/system/test_failover_pool.py tests/system/test_snapshot_equality.py tests/system/test_journal.py
-    tests/system/test_patch_equality.py tests/system/test_patch_comparison.py
+    tests/system/test_patch_equality.py tests/system/test_patch_cases.py tests/system/test_patch_comparison.py
     -k "not fresh and not two_standbys"
 """
 """The test of two standbys takes two minutes there, and is about a fault of later kernels."""
