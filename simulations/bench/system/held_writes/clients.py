@@ -68,7 +68,9 @@ def read_times_s(projects, seconds, pause_s):
 def pgbench(project, *arguments):
     """Run pgbench against the project's published port, and return its output."""
     server = ("-h", project.owner.address, "-p", str(project.port), "-U", "postgres")
-    command = project.cluster.client.command("env", f"PGPASSWORD={PASSWORD}", "pgbench", *server, *arguments)
+    command = project.cluster.client.command(
+        "env", f"PGPASSWORD={PASSWORD}", "pgbench", *server, *arguments, "postgres"
+    )
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr
     return done.stdout
