@@ -107,6 +107,7 @@ class Agent:
             connect=network.remote.connect,
             egress=egress,
         )
+        ingress.gate.set_permit_issuer(workloads.failover.grants.issue)
         self._decommission = Decommission(context, cluster, runtimes)
         self._docker = runtimes.docker
         gate = self._build_authenticator(started)

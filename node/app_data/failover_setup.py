@@ -10,6 +10,8 @@ from node.app_data.pool.file_system import PoolLocation
 from node.app_data.pool_members.driver import PoolDriver
 from node.app_data.pool_members.start_gate import StartGate
 from node.app_data.replication.confirmation import Confirmations
+from node.app_data.replication.permits.exact_check import ExactCheck
+from node.app_data.replication.permits.grants import Grants
 from node.app_data.space_usage import largest_volumes
 from node.app_data.volumes.transfer.context import TransferContext
 from node.app_data.volumes.transfer.ownership_check import OwnershipCheck
@@ -64,7 +66,15 @@ class Failover:
             gate_changed=gate_changed,
             report=lambda pool: cluster.local_node.update(pool=pool),
         )
-        self._confirmations = Confirmations(cluster.mesh, lambda: transfers.state, changed, self.driver.confirm)
+
+        self.grants = Grants(lambda: transfers.state, self.driver, ExactCheck().has_changed)
+        cluster.changes.before_announcing.subscribe(self.grants.revoke_all)
+        self.driver.lease_changed.subscribe(self.grants.review)
+        self._confirmations = Confirmations(
+            cluster.mesh, lambda: transfers.state, self.driver.confirm, self.grants.confirms
+        )
+        cluster.changes.on_state.subscribe(self._confirmations.on_state)
+
         self._shared = shared
         self._replica = cluster.replica
         self.history = history_rpc(cluster.mesh, self.driver.query_history)

@@ -6,6 +6,7 @@ Every set has one member, because the order of a larger one differs from run to 
 
 from ipaddress import ip_address
 
+from node.app_data.replication.permits.permit import Permit
 from node.ingress.gate import messages as gate
 from node.ingress.gate.links import LinkRequest
 from node.network.address_set import AddressSet
@@ -42,6 +43,7 @@ def gate_messages():
         gate.Adopt(destination=PUBLISHED, client=CLIENT, received=b"PING"),
         gate.Join(destination=PUBLISHED, node="n-2", hold=HOLD),
         gate.Reply(7, is_done=True, has_socket=True),
+        gate.Grant(Permit(hold=HOLD, live=b"/pool/shop-g1/live", live_id=b"i" * 16, transaction=42, until=1234.5)),
         gate.Finish(),
     )
     for message in from_daemon:

@@ -6,6 +6,7 @@ The first steps compare a held port with one that Docker publishes.
 import contextlib
 import select
 import shutil
+import signal
 from concurrent.futures import ThreadPoolExecutor
 from types import SimpleNamespace
 
@@ -14,7 +15,7 @@ import pytest
 from tests.support.apps.failover import cut_power_after_last_writes, failover_view, set_failover, wait_for_protection
 from tests.support.apps.neighbour import Neighbour
 from tests.support.apps.port_clients import begin, observe, receive, rest_of
-from tests.support.apps.port_server import GREETING
+from tests.support.apps.port_server import GREETING, MAPPED, READ, UNSYNCED
 from tests.support.apps.server_images import push_debian_servers, push_python_servers
 from tests.support.apps.twin_ports import HELD_PORTS, PLAIN_PORT, TwinPorts
 from tests.support.apps.writers import Broker, Chat, Git, Shop, WebDav, collect_connections
@@ -143,6 +144,31 @@ def test_clients_cannot_tell_a_held_port_on_any_node_from_the_one_that_docker_pu
     for number, network in enumerate((owner.network, cluster.client), 1):
         network.run("ip", "address", "add", f"fd76::{number}/64", "dev", "eth0", "nodad")
     assert twins.greets("fd76::1", HELD_PORTS[0]) == twins.greets("fd76::1", PLAIN_PORT)
+
+
+@pytest.mark.parametrize("write", [UNSYNCED, MAPPED], ids=["unsynced", "mapped"])
+def test_gate_confirms_a_read_by_itself_but_never_a_write(cluster, twins, write):
+    """A reply that arrives while the owner's daemon is stopped was released by the gate's own check."""
+    owner = twins.owner()
+
+    def is_answered_without_daemon(request):
+        for earlier in (write, *[READ] * 20):  # the gate gets a permit for the data after such a write
+            link.sendall(earlier)
+            assert receive(link, 1) == earlier
+
+        owner.send(signal.SIGSTOP)
+        try:
+            link.sendall(request)
+            readable, _, _ = select.select([link], [], [], 0.5)
+        finally:
+            owner.send(signal.SIGCONT)
+        assert receive(link, 1) == request
+        return bool(readable)
+
+    with begin(twins.connector(owner.address, HELD_PORTS[0]), "store") as link:
+        wait_for(lambda: is_answered_without_daemon(READ), "the gate confirms a read")
+        for _ in range(3):
+            assert not is_answered_without_daemon(write)
 
 
 def test_call_from_another_project_is_held_on_every_host(cluster, twins):

@@ -3,6 +3,7 @@
 import math
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from typing import Final
 
 import msgspec
@@ -27,9 +28,11 @@ from node.app_data.pool_members.start_gate import StartGate, must_stop_writers
 from node.app_data.replication.confirmation import OnProgress
 from node.app_data.replication.messages import Offer, read_offer
 from node.app_data.replication.record_changes import rejection_of
+from node.app_data.replication.rounds import LeasedData
 from node.app_data.replication.sender import STALL_TIMEOUT_S
 from node.app_data.volumes.transfer.context import failure_text
 from node.app_data.volumes.transfer.local_volumes import on_disk
+from node.core.callback_hooks import Hook
 from node.core.proposer import raise_if_rejected
 from node.mesh.chunk_stream import ChunkStream
 from node.mesh.length_prefixed_stream import FrameStream
@@ -68,6 +71,8 @@ class PoolDriver:
         self.backup_snapshots = BackupSnapshots(
             shared.stores, lambda: self._context.state, lambda: self._context.replica.read_barrier()
         )
+        self.lease_changed = Hook[[str]]()
+        """Called with the ID of a group when the result of `leased` may have changed."""
         self._pool: Pool | None = None
         self._budgets: PreviewBudgets | None = None
         self._members: dict[str, Member] = {}
@@ -125,6 +130,17 @@ class PoolDriver:
         if member is None:
             raise NotAvailableError("the node has not opened its copy")
         await member.confirm_response(hold, on_progress, may_use_lease=may_use_lease)
+
+    def leased(self, hold: WriteHold) -> LeasedData | None:
+        """Return the data of a project that a lease covers, if this node owns it."""
+        member = self._members.get(hold.group)
+        return None if member is None else member.leased(hold)
+
+    def renew_lease(self, hold: WriteHold) -> None:
+        """Have the standbys of a project asked for a longer lease, if this node owns it."""
+        member = self._members.get(hold.group)
+        if member is not None:
+            member.renew_lease()
 
     async def query_history(self, query: Query) -> HistoryReply:
         """Respond about a project that this node owns. Raises OrcaError."""
@@ -254,7 +270,7 @@ class PoolDriver:
 
     def _start(self, nursery: trio.Nursery, store: MemberStore) -> None:
         group_id = store.record.group.id
-        member = Member(self._shared, store, self._publish)
+        member = Member(self._shared, store, self._publish, partial(self.lease_changed, group_id))
 
         async def run() -> None:
             await member.run()

@@ -19,8 +19,10 @@ from node.app_data.pool.member_store import MemberStore
 from node.app_data.pool.volume_mounts import VolumeMounts
 from node.app_data.pool_members.ownership import Ownership
 from node.app_data.replication.confirmation import OnProgress
+from node.app_data.replication.lease import may_grant_permit
 from node.app_data.replication.patience import Patience, RecentDelays
 from node.app_data.replication.receiver import Receiver
+from node.app_data.replication.rounds import LeasedData
 from node.app_data.replication.sender import NESTED, Sender
 from node.app_data.replication.trial_writes import TRIAL_EVERY_S, TrialWrites
 from node.app_data.volumes.transfer.context import failure_text
@@ -49,14 +51,21 @@ FULL: Final = "its pool is full and cannot grow; free some space on its disk"
 
 
 class Member:
-    """A node's part in one group, as its owner or a standby. `publish` is called when the report may have changed."""
+    """A node's part in one group, as its owner or a standby.
 
-    def __init__(self, shared: PoolContext, store: MemberStore, publish: Callable[[], None]) -> None:
+    `publish` is called when the report may have changed, and `lease_changed` when the result of `leased` may have.
+    """
+
+    def __init__(
+        self, shared: PoolContext, store: MemberStore, publish: Callable[[], None], lease_changed: Callable[[], None]
+    ) -> None:
         self._shared = shared
         self._context = shared.transfers
         self._changed = shared.changed
         self.store = store
         self._publish = publish
+        self._lease_changed = lease_changed
+        self._is_running = True
         self._progress = Wakeup()
         self.mounts = VolumeMounts(shared.transfers, store, shared.restores)
         self.receiver = Receiver(store, self._progress.notify)
@@ -141,6 +150,19 @@ class Member:
             patience.on_unconfirmed(trio.current_time())
             raise
 
+    def leased(self, hold: WriteHold) -> LeasedData | None:
+        """Return the data that a lease covers under the hold's epoch, and under the state's version of the group."""
+        in_state = self._group_in_state()
+        if self.sender is None or in_state is None or not self._is_running:
+            return None
+        return self.sender.leased() if may_grant_permit(hold, self.sender.shipping.group, in_state) else None
+
+    def renew_lease(self) -> None:
+        """Take a ticket that nothing waits for. Its round asks the standbys again if their lease is getting old."""
+        if self.sender is not None:
+            self.sender.shipping.take_ticket(trio.current_time(), may_journal=True, may_use_lease=True)
+            self._progress.notify()
+
     def _confirmation(
         self, hold: WriteHold, standby: NodeId | None, *, may_journal: bool, may_use_lease: bool = False
     ) -> Callable[[], bool]:
@@ -181,6 +203,7 @@ class Member:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._collect_garbage)
             nursery.start_soon(self._publish_progress)
+            nursery.start_soon(self._watch_lease)
             nursery.start_soon(self.history.run)
             nursery.start_soon(self.receiver.run)
             nursery.start_soon(self._time_writes)
@@ -432,6 +455,7 @@ class Member:
     async def _stop_tasks(self, *, may_serve: bool) -> None:
         """Stop sending, and also end the ownership unless the node `may_serve`."""
         self.sender = None
+        self._lease_changed()
         if self._sending is not None:
             await self._sending.stop()
         if not may_serve and self._owning is not None:
@@ -447,6 +471,17 @@ class Member:
                 self._changed.notify()
             await trio.sleep(PUBLISH_PAUSE_S)
             await self._progress.wait(heard)
+
+    async def _watch_lease(self) -> None:
+        try:
+            while True:
+                heard = self._progress.count
+                self._lease_changed()
+                await self._progress.wait(heard)
+        finally:
+            # The pool may have failed, and the other tasks may take long to end.
+            self._is_running = False
+            self._lease_changed()
 
     async def _time_writes(self) -> None:
         pace = self._trial_writes.pace

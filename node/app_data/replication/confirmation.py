@@ -9,7 +9,6 @@ import trio
 
 from consensus.state.cluster import ClusterState
 from node.app_data.replication.lease import is_confined_to_owner
-from node.core.wakeup import Wakeup
 from node.mesh.driver import Mesh
 from node.mesh.length_prefixed_stream import FrameStream
 from node.mesh.message_decoder import reader
@@ -47,20 +46,27 @@ _read_hold: Final = reader(msgspec.msgpack.Decoder(WriteHold), "confirmation")
 class Confirmations:
     """The client and server of `Purpose.CONFIRMATION`.
 
-    `confirm_here` serves the requests to this node. `changed` is notified when the state has changed.
+    `confirm_here` serves the requests to this node, unless a permit does (`confirms_by_permit`).
     """
 
     def __init__(
         self,
         mesh: Mesh,
         state: Callable[[], ClusterState],
-        changed: Wakeup,
         confirm_here: ConfirmHere,
+        confirms_by_permit: Callable[[WriteHold], bool],
     ) -> None:
         self._mesh = mesh
         self._state = state
-        self._changed = changed
         self._confirm_here = confirm_here
+        self._confirms_by_permit = confirms_by_permit
+        self._waiting: dict[trio.CancelScope, WriteHold] = {}
+
+    def on_state(self) -> None:
+        """Give up the confirmations whose epoch has ended. An owner that has died would never respond."""
+        for patience, hold in self._waiting.items():
+            if self._owner(hold) is None:
+                patience.cancel()
 
     async def serve(self, peer: NodeId, frames: FrameStream) -> None:
         """Serve the request of another node's ingress."""
@@ -71,8 +77,10 @@ class Confirmations:
             await frames.send((_PROGRESS,))
 
         # Either node may know of a replica, or of a takeover, that the other has yet to hear of.
-        may_use_lease = request.may_use_lease and is_confined_to_owner(self._state(), hold)
-        await self._confirm_here(hold, on_progress, may_use_lease=may_use_lease)
+        is_confirmed = request.may_use_lease and self._confirms_by_permit(hold)
+        if not is_confirmed:
+            may_use_lease = request.may_use_lease and is_confined_to_owner(self._state(), hold)
+            await self._confirm_here(hold, on_progress, may_use_lease=may_use_lease)
         await frames.send((msgspec.msgpack.encode(hold),))
 
     async def confirm(self, hold: WriteHold) -> None:
@@ -81,34 +89,34 @@ class Confirmations:
         Only the owner of the hold's epoch is asked. Its successor may lack the write, and could not know that.
         The hold's timeout begins again whenever the owner reports progress.
         """
-        is_confirmed = False
+        if self._confirms_by_permit(hold):
+            await trio.lowlevel.checkpoint()
+            return
+
+        owner = self._owner(hold)
+        is_confirmed = owner is not None and await self._keep_asking(owner, hold)
+        if not is_confirmed:
+            reason = "its owner has changed" if self._owner(hold) is None else "no standby has it"
+            raise NotAvailableError(f"the data of {hold.project} is not confirmed: {reason}")
+
+    async def _keep_asking(self, owner: NodeId, hold: WriteHold) -> bool:
+        """Return true once `owner` has confirmed the writes, or false once the hold's time or its epoch has ended."""
+        patience = trio.move_on_after(hold.timeout_s)
 
         async def on_progress() -> None:
             patience.deadline = trio.current_time() + hold.timeout_s
 
-        async def ask(owner: NodeId) -> None:
-            nonlocal is_confirmed
-            while not is_confirmed:
-                with suppress(OrcaError):  # its daemon may be restarting
-                    await self._ask(owner, hold, on_progress)
-                    is_confirmed = True
-                if not is_confirmed:
+        self._waiting[patience] = hold
+        try:
+            with patience:
+                while True:
+                    with suppress(OrcaError):  # its daemon may be restarting
+                        await self._ask(owner, hold, on_progress)
+                        return True
                     await trio.sleep(RETRY_S)
-            nursery.cancel_scope.cancel()
-
-        with trio.move_on_after(hold.timeout_s) as patience:
-            async with trio.open_nursery() as nursery:
-                owner = self._owner(hold)
-                if owner is not None:
-                    nursery.start_soon(ask, owner)
-                # An owner that has died never responds, so give up as soon as its epoch has ended.
-                while self._owner(hold) is not None:
-                    await self._changed.wait(self._changed.count)
-                nursery.cancel_scope.cancel()
-
-        if not is_confirmed:
-            reason = "its owner has changed" if self._owner(hold) is None else "no standby has it"
-            raise NotAvailableError(f"the data of {hold.project} is not confirmed: {reason}")
+        finally:
+            del self._waiting[patience]
+        return False
 
     async def _ask(self, owner: NodeId, hold: WriteHold, on_progress: OnProgress) -> None:
         """Return once `owner` has confirmed the writes. Raises OrcaError."""

@@ -1,6 +1,6 @@
 """The lease with which an owner confirms unchanged data alone. No I/O; shared with the simulator.
 
-The package docstring says why that is safe. `Shipping` has the owner's side.
+The package docstring says why that is safe. `Shipping` has the owner's side, and `permits` its use without a round.
 """
 
 from typing import Final
@@ -8,7 +8,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
-from consensus.state.failover_records import FailoverGroup
+from consensus.state.failover_records import FailoverGroup, FailoverPhase
 from node.app_data.replication.messages import Inventory
 from orca.model.failover import CopyReport, WriteHold
 
@@ -35,6 +35,20 @@ def is_confined_to_owner(state: ClusterState, hold: WriteHold) -> bool:
                 if allocation.node != group.owner and not state.spec_of(allocation).is_job:
                     return False
     return True
+
+
+def may_grant_permit(hold: WriteHold, adopted: FailoverGroup, in_state: FailoverGroup) -> bool:
+    """Return whether an owner that sends under the group `adopted` may let others use its lease for `hold`.
+
+    Permits are revoked when the state changes. One that was granted between that and the adoption would outlast both,
+    and the election of a switchover does not wait for it.
+    """
+    is_up_to_date = adopted.version == in_state.version
+    serves_hold = all(
+        group.id == hold.group and group.epoch == hold.epoch and group.phase is FailoverPhase.SERVING
+        for group in (adopted, in_state)
+    )
+    return is_up_to_date and serves_hold
 
 
 class GrantedLease:

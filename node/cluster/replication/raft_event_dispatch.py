@@ -21,8 +21,10 @@ class StateChanges:
         """Signalled when the leader or the members of the Raft group change."""
         self.decided = Wakeup()
         """Signalled then too, and whenever the state changes."""
+        self.before_announcing = Hook[[]]()
+        """The state changed, and nothing has acted on that yet. Also called during the replay."""
         self.on_stored = Hook[[]]()
-        """A write reached the store, unless the replica has an outage; called before the other hooks."""
+        """A write reached the store, unless the replica has an outage; called before the hooks below."""
         self.on_commands = Hook[[list[AppliedCommand]]]()
         """These commands were applied. Not called for a snapshot."""
         self.on_state = Hook[[]]()
@@ -37,6 +39,7 @@ class StateChanges:
 
     def applied(self, commands: list[AppliedCommand]) -> None:
         """Announce applied commands."""
+        self.before_announcing()
         self.decided.notify()
         if self.is_live:
             self.on_stored()

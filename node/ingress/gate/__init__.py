@@ -11,8 +11,9 @@ A connection goes through these steps:
 2. That gate picks a replica (`dialing`). It reaches one on another node through that node's gate (`links`), or through
    the daemons if there is no tunnel.
 3. The last gate on the way holds the output (`holding`). It counts the bytes that wait in the replica's socket, asks
-   its daemon for a confirmation, and then lets the kernel move exactly that many (`flow`, `connection`). Without a
-   daemon, nothing is confirmed, so no held output is released.
+   its daemon for a confirmation, and then lets the kernel move exactly that many (`flow`, `connection`). While nothing
+   is written, the daemon's permit lets it check that itself (`local_confirmations`). A permit ends with its daemon, so
+   without one, no held output is released.
 
 The daemon derives the table from the cluster's state (`table_builder`), opens the listeners (`driver`), and gives them
 to one gate at a time (`processes`). It starts another gate after an upgrade, or when the present one is short of

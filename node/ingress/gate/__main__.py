@@ -12,13 +12,16 @@ from typing import Final, assert_never
 
 import trio
 
+from node.app_data.replication.permits.exact_check import ExactCheck
 from node.ingress.gate.daemon_requests import DaemonRequests
 from node.ingress.gate.dialing import Path
+from node.ingress.gate.local_confirmations import LocalConfirmations
 from node.ingress.gate.messages import (
     Adopt,
     Applied,
     DaemonMessage,
     Finish,
+    Grant,
     Hello,
     Join,
     Listen,
@@ -42,7 +45,8 @@ class GateProcess:
     def __init__(self, build: str, capacity: int, nursery: trio.Nursery) -> None:
         self._build = build
         self._daemon = DaemonRequests()
-        self._server = GateServer(self._daemon, capacity, nursery)
+        self._local = LocalConfirmations(ExactCheck().has_changed, self._daemon.renew_permit)
+        self._server = GateServer(self._daemon, self._local, capacity, nursery)
         self._is_finishing = False
 
     async def serve_daemons(self, control: socket.socket) -> None:
@@ -61,6 +65,7 @@ class GateProcess:
         while os.access(path, os.F_OK):
             await trio.sleep(CHECK_S)
             self._daemon.expire()
+            self._local.drop_expired()
             may_exit = self._is_finishing or self._daemon.channel is None
             if may_exit and not (server.listeners or server.occupancy.total):
                 return
@@ -90,6 +95,8 @@ class GateProcess:
         match message:
             case Reply():
                 self._daemon.on_reply(message, channel.take_socket() if message.has_socket else None)
+            case Grant():
+                self._local.add(message.permit, channel.take_socket())
             case Table():
                 server.set_table(message)
                 channel.send(server.take_load())  # so that a drain knows of the last connections

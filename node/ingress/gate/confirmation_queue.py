@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 from functools import partial
-from typing import Final, TypeAlias
+from typing import Final, NamedTuple, TypeAlias
 
 import trio
 
@@ -13,19 +13,26 @@ OnOutcome: TypeAlias = Callable[[bool], None]
 """Receives whether the confirmation has succeeded."""
 Waiter: TypeAlias = Callable[[], OnOutcome]
 """Called just before the confirmation is asked for. It covers what the waiter has seen by then, and nothing later."""
-Ask: TypeAlias = Callable[[WriteHold, OnOutcome], None]
 
 OPEN_MAX: Final = 16
 BULK_INTERVAL_S: Final = 0.02
 """A download asks this often. If it asked again at once, the daemon would do nothing else."""
 
 
+class Confirmers(NamedTuple):
+    """The two ways to a confirmation, and the function that passes on the outcome of the first."""
+
+    confirms_locally: Callable[[WriteHold], bool]
+    ask_daemon: Callable[[WriteHold, OnOutcome], None]
+    call_in_next_batch: Callable[[Callable[[], None]], None]
+
+
 class ConfirmationQueue:
     """The waiters under `hold`."""
 
-    def __init__(self, hold: WriteHold, ask: Ask, reactor: Reactor, nursery: trio.Nursery) -> None:
+    def __init__(self, hold: WriteHold, confirmers: Confirmers, reactor: Reactor, nursery: trio.Nursery) -> None:
         self._hold = hold
-        self._ask = ask
+        self._confirmers = confirmers
         self._reactor = reactor
         self.nursery = nursery
         self._waiters: list[Waiter] = []
@@ -53,7 +60,12 @@ class ConfirmationQueue:
 
         self._open += 1
         self._asked_at = trio.current_time()
-        self._ask(self._hold, partial(self._on_outcome, callbacks))
+        on_outcome = partial(self._on_outcome, callbacks)
+        if self._confirmers.confirms_locally(self._hold):
+            # The waiter may be the caller. And a flow that always has more would never let the others have a turn.
+            self._confirmers.call_in_next_batch(partial(on_outcome, True))
+        else:
+            self._confirmers.ask_daemon(self._hold, on_outcome)
 
     def _on_outcome(self, callbacks: list[OnOutcome], is_confirmed: bool) -> None:
         # The slot stays taken meanwhile, so that those who ask again at the limit share the next confirmation.

@@ -60,6 +60,10 @@ class DaemonRequests:
         self._confirmations[number] = _OpenConfirmation(hold, on_outcome, trio.current_time())
         self.send(Confirm(number, hold))
 
+    def renew_permit(self, hold: WriteHold) -> None:
+        """Ask for a confirmation that nothing waits for. That renews the lease, and brings the latest permit."""
+        self.send(Confirm(next(self._numbers), hold))
+
     def expire(self) -> None:
         """Fail the confirmations that have had no daemon for their hold's timeout."""
         if self.channel is not None:

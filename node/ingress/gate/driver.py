@@ -29,7 +29,7 @@ from node.ingress.gate.messages import (
     Table,
 )
 from node.ingress.gate.peer_keys import PeerKeys
-from node.ingress.gate.processes import GateProcesses
+from node.ingress.gate.processes import GateProcesses, IssuePermit
 from node.ingress.gate.table_builder import build_table, called_addresses, loopback_entrances
 from node.ingress.web_ports import WebPorts
 from node.network.address_set import AddressSet
@@ -88,6 +88,10 @@ class Gate:
         """Record the ports of the ingress, by scheme. The proxy accepts on 80 and 443 for the gate."""
         self._shared_ports = {number for scheme, number in WEB_PORTS.items() if ports.get(scheme) == number}
         self._update()
+
+    def set_permit_issuer(self, issue: IssuePermit) -> None:
+        """Let the gates confirm unchanged data themselves, with the permits that `issue` returns."""
+        self._processes.issue_permit = issue
 
     async def run(self) -> None:
         """Keep the gates up to date until cancelled."""

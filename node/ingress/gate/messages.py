@@ -8,6 +8,7 @@ from typing import Final, TypeAlias
 
 import msgspec
 
+from node.app_data.replication.permits.permit import Permit
 from node.network.address_set import AddressSet
 from orca.model.failover import WriteHold
 from orca.model.ids import AllocationId, NodeId, ServiceId
@@ -135,6 +136,12 @@ class Reply(msgspec.Struct, frozen=True, tag=True):
     has_socket: bool = False
 
 
+class Grant(msgspec.Struct, frozen=True, tag=True):
+    """Carries the token of a `permit`, with which the gate confirms unchanged data itself. 0.6.0 does not know it."""
+
+    permit: Permit
+
+
 class Finish(msgspec.Struct, frozen=True, tag=True):
     """Tells the gate to exit once it has no connection."""
 
@@ -180,5 +187,5 @@ class Dial(msgspec.Struct, frozen=True, kw_only=True, tag=True):
     client: str
 
 
-DaemonMessage: TypeAlias = Table | Listen | Unlisten | Adopt | Join | Reply | Finish
+DaemonMessage: TypeAlias = Table | Listen | Unlisten | Adopt | Join | Reply | Grant | Finish
 GateMessage: TypeAlias = Listen | Hello | Applied | Load | Confirm | Dial

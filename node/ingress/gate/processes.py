@@ -3,14 +3,15 @@
 import os
 import signal
 import socket
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Hashable
 from contextlib import suppress
 from pathlib import Path
-from typing import Final, assert_never
+from typing import Final, TypeAlias, assert_never
 
 import structlog
 import trio
 
+from node.app_data.replication.permits.permit import Permit
 from node.core.callback_hooks import Hook
 from node.core.wakeup import Wakeup
 from node.ingress.gate.launcher import LOG_NAME, current_build, find_gates, start_gate
@@ -22,6 +23,7 @@ from node.ingress.gate.messages import (
     Entrance,
     Finish,
     GateMessage,
+    Grant,
     Hello,
     Join,
     Listen,
@@ -33,6 +35,10 @@ from node.ingress.gate.messages import (
 from node.proxy.output_gate import ConfirmWrites
 from node.proxy.transport.ipc_channel import Channel
 from orca.errors import OrcaError
+from orca.model.failover import WriteHold
+
+IssuePermit: TypeAlias = Callable[[WriteHold, Hashable], tuple[Permit, socket.socket] | None]
+"""See `Grants.issue`."""
 
 _log = structlog.get_logger("orca.gate")
 GATES_MAX: Final = 8
@@ -75,6 +81,7 @@ class GateProcesses:
         self._directory = directory
         self._confirm = confirm
         self._dial = dial
+        self.issue_permit: IssuePermit = lambda _hold, _holder: None
         self._build = current_build()
         self._gates: list[_Gate] = []
         self._active: _Gate | None = None
@@ -236,8 +243,11 @@ class GateProcesses:
 
     def _on_message(self, gate: _Gate, message: GateMessage, nursery: trio.Nursery) -> None:
         match message:
-            case Confirm() | Dial():
-                nursery.start_soon(self._respond, gate, message)
+            case Confirm():
+                nursery.start_soon(self._respond_to_confirm, gate, message)
+                return
+            case Dial():
+                nursery.start_soon(self._respond_to_dial, gate, message)
                 return
             case Listen():
                 listener = gate.channel.take_socket()
@@ -257,17 +267,28 @@ class GateProcesses:
                 assert_never(message)
         self._direct()
 
-    async def _respond(self, gate: _Gate, request: Confirm | Dial) -> None:
-        sockets = []
+    async def _respond_to_confirm(self, gate: _Gate, request: Confirm) -> None:
         try:
-            if isinstance(request, Confirm):
-                await self._confirm(request.hold)
-            else:
-                sockets.append(await self._dial(request))
+            await self._confirm(request.hold)
         except (OrcaError, OSError):
             gate.channel.send(Reply(request.number, is_done=False))
-        else:
-            gate.channel.send(Reply(request.number, is_done=True, has_socket=bool(sockets)), *sockets)
+            return
+        gate.channel.send(Reply(request.number, is_done=True))
+
+        # A gate of another build may not know permits, or may check the data in another way.
+        if gate.hello is not None and gate.hello.build == self._build:
+            issued = self.issue_permit(request.hold, gate.path)
+            if issued is not None:
+                permit, token = issued
+                gate.channel.send(Grant(permit), token)
+
+    async def _respond_to_dial(self, gate: _Gate, request: Dial) -> None:
+        try:
+            connected = await self._dial(request)
+        except (OrcaError, OSError):
+            gate.channel.send(Reply(request.number, is_done=False))
+            return
+        gate.channel.send(Reply(request.number, is_done=True, has_socket=True), connected)
 
     async def _give_up_if_hung(self, gate: _Gate, scope: trio.CancelScope) -> None:
         """A hung gate would keep its clients waiting, and the daemon from reusing the addresses in its table."""

@@ -13,13 +13,15 @@ from msgspec.structs import replace
 
 from node.core.client_address import plain_address
 from node.core.wakeup import Wakeup
-from node.ingress.gate.confirmation_queue import ConfirmationQueue
+from node.ingress.gate.confirmation_queue import ConfirmationQueue, Confirmers
 from node.ingress.gate.connection import Connection, Shared
 from node.ingress.gate.daemon_requests import DaemonRequests
 from node.ingress.gate.dialing import Dialer, Path
 from node.ingress.gate.flow import Plumbing, reset_on_close
 from node.ingress.gate.links import ACCEPTED, read_request
+from node.ingress.gate.local_confirmations import LocalConfirmations
 from node.ingress.gate.messages import FOR_CALLS, FOR_GATES, FOR_HOST, Destination, Entrance, Load, Table
+from node.ingress.gate.next_batch import NextBatch
 from node.ingress.gate.occupancy import Occupancy
 from node.ingress.gate.receive_buffers import ReceiveBuffers
 from node.network.client_addresses import original_destination
@@ -40,16 +42,16 @@ STRANGERS_MAX: Final = 256
 class GateServer:
     """Serves up to `capacity` connections in `nursery`. `changed` is notified when `occupancy` has changed."""
 
-    def __init__(self, daemon: DaemonRequests, capacity: int, nursery: trio.Nursery) -> None:
+    def __init__(self, daemon: DaemonRequests, local: LocalConfirmations, capacity: int, nursery: trio.Nursery) -> None:
         self.table = Table()
         self.listeners: dict[Entrance, socket.socket] = {}
         self.occupancy = Occupancy(capacity)
         self.changed = Wakeup()
-        self._daemon = daemon
         self._nursery = nursery
         self._dialer = Dialer(lambda: self.table, daemon, self.occupancy)
         self._reactor = Reactor(lambda: None)
         self._shared = Shared(Plumbing(self._reactor), ReceiveBuffers(), nursery, self._on_closed)
+        self._confirmers = Confirmers(local.confirms, daemon.confirm, NextBatch(self._reactor).call)
         self._connections: dict[Connection, Path] = {}
         self._queues: WeakValueDictionary[WriteHold, ConfirmationQueue] = WeakValueDictionary()
         self._accepting: dict[Entrance, trio.CancelScope] = {}
@@ -211,7 +213,7 @@ class GateServer:
     def _start(self, client: socket.socket, replica: socket.socket, path: Path) -> None:
         queue = None
         if path.hold is not None:
-            queue = ConfirmationQueue(path.hold, self._daemon.confirm, self._reactor, self._nursery)
+            queue = ConfirmationQueue(path.hold, self._confirmers, self._reactor, self._nursery)
             queue = self._queues.setdefault(path.hold, queue)
 
         self._connections[Connection(client, replica, self._shared, queue)] = path

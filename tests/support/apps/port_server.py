@@ -3,6 +3,7 @@
 import contextlib
 import fcntl
 import hashlib
+import mmap
 import queue
 import random
 import select
@@ -14,6 +15,9 @@ import termios
 from pathlib import Path
 
 GREETING = b"hello\n"
+READ = b"r"
+UNSYNCED = b"u"
+MAPPED = b"m"
 
 
 def content(size):
@@ -32,6 +36,17 @@ class Handler(socketserver.StreamRequestHandler):
     def echo(self):
         while piece := self.request.recv(65536):
             self.request.sendall(piece)
+
+    def store(self):
+        """Echo each byte. First write to a file for `UNSYNCED`, and to its mapping for `MAPPED`."""
+        Path("/data/stored").write_bytes(bytes(mmap.PAGESIZE))
+        with Path("/data/stored").open("r+b", buffering=0) as file, mmap.mmap(file.fileno(), 0) as mapping:
+            while request := self.request.recv(1):
+                if request == UNSYNCED:
+                    file.write(request)
+                elif request == MAPPED:
+                    mapping.write(request)
+                self.request.sendall(request)
 
     def set_up(self):
         Path("/data/ready").touch()

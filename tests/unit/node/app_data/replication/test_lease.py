@@ -10,15 +10,14 @@ from consensus.state.allocation_table import AllocationTable
 from consensus.state.failover_records import FailoverPhase
 from node.app_data.replication.confirmation import Confirmations
 from node.app_data.replication.lane import Round
-from node.app_data.replication.lease import KEPT_S, LEASE_S, GrantedLease, is_confined_to_owner
+from node.app_data.replication.lease import KEPT_S, LEASE_S, GrantedLease, is_confined_to_owner, may_grant_permit
 from node.app_data.replication.messages import Inventory
 from node.app_data.replication.shipping import HEARTBEAT_S, RENEW_AFTER_S
-from node.core.wakeup import Wakeup
 from node.mesh.length_prefixed_stream import FrameStream
 from orca.model.allocation import Allocation, DesiredStatus
 from orca.model.failover import CopyReport, SnapshotId
 from tests.unit.consensus.failover.groups import EPOCH, VERSION, group
-from tests.unit.node.app_data.replication.test_patience import HOLD
+from tests.unit.node.app_data.replication.test_patience import HOLD, no_permit
 from tests.unit.node.app_data.replication.test_shipping import RECORD, run_round, shipping_of
 
 FIRST = SnapshotId(EPOCH, 1)
@@ -145,7 +144,47 @@ async def test_ingress_and_owner_must_both_allow_the_lease(nursery, ingress_stat
         nursery.start_soon(owner.serve, "b", FrameStream(theirs))
         yield FrameStream(ours)
 
-    owner = Confirmations(SimpleNamespace(node="a"), lambda: owner_state, Wakeup(), confirm_here)
-    ingress = Confirmations(SimpleNamespace(node="b", connect=connect), lambda: ingress_state, Wakeup(), confirm_here)
+    owner = Confirmations(SimpleNamespace(node="a"), lambda: owner_state, confirm_here, no_permit)
+    ingress = Confirmations(SimpleNamespace(node="b", connect=connect), lambda: ingress_state, confirm_here, no_permit)
     await ingress.confirm(HOLD)
     assert allowed == [expected]
+
+
+@pytest.mark.parametrize(
+    ("node", "replica_on", "needs_round"),
+    [("a", "a", False), ("b", "a", False), ("b", "c", True)],
+    ids=["on the owner", "on another node", "on a node that knows of a replica elsewhere"],
+)
+async def test_permit_of_the_owner_takes_the_place_of_a_round(nursery, node, replica_on, needs_round):
+    rounds = []
+
+    async def confirm_here(hold, _on_progress, **_options):
+        rounds.append(hold)
+
+    @asynccontextmanager
+    async def connect(_node, _purpose):
+        ours, theirs = memory_stream_pair()
+        nursery.start_soon(owner.serve, "b", FrameStream(theirs))
+        yield FrameStream(ours)
+
+    owner = Confirmations(SimpleNamespace(node="a"), lambda: state_with("shop/web", "a"), confirm_here, HOLD.__eq__)
+    mesh = SimpleNamespace(node="b", connect=connect)
+    other = Confirmations(mesh, lambda: state_with("shop/web", replica_on), confirm_here, no_permit)
+    await (owner if node == "a" else other).confirm(HOLD)
+    assert bool(rounds) == needs_round
+
+
+@pytest.mark.parametrize(
+    ("adopted", "in_state", "expected"),
+    [
+        pytest.param({}, {}, True, id="serving"),
+        pytest.param({}, {"version": VERSION + 1}, False, id="version that has yet to be adopted"),
+        pytest.param({"version": VERSION + 1}, {}, False, id="state that is behind"),
+        pytest.param({}, {"phase": FailoverPhase.STEPPING_DOWN}, False, id="switchover in the state"),
+        pytest.param({"phase": FailoverPhase.STEPPING_DOWN}, {}, False, id="switchover in the record"),
+        pytest.param({"epoch": EPOCH + 1}, {"epoch": EPOCH + 1}, False, id="later epoch of the same node"),
+        pytest.param({"id": "g2"}, {"id": "g2"}, False, id="another group"),
+    ],
+)
+def test_permit_needs_a_serving_group_on_which_the_owner_and_the_state_agree(adopted, in_state, expected):
+    assert may_grant_permit(HOLD, group(**adopted), group(**in_state)) == expected

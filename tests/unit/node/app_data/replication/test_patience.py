@@ -13,7 +13,6 @@ from node.app_data.pool.member_record import MemberRecord
 from node.app_data.replication.confirmation import Confirmations
 from node.app_data.replication.patience import REMEMBERED_S, SLOW_S, Patience, RecentDelays
 from node.app_data.replication.shipping import HOPELESS_AFTER_FAILURES, Shipping
-from node.core.wakeup import Wakeup
 from node.mesh.length_prefixed_stream import FrameStream
 from orca.errors import NotAvailableError
 from orca.model.failover import HoldDelay, WriteHold
@@ -52,6 +51,10 @@ def test_data_for_a_standby_that_cannot_confirm_or_keeps_failing_is_no_progress(
     assert shipping.progress_at(3.0) == -math.inf
 
 
+def no_permit(_hold):
+    return False
+
+
 def confirmations(nursery, node, confirm_here):
     """Return the `Confirmations` of `node`, and a function that connects to those of the owner."""
     state = SimpleNamespace(failover={"shop": group()}, allocation_table=AllocationTable())
@@ -62,8 +65,8 @@ def confirmations(nursery, node, confirm_here):
         nursery.start_soon(owner.serve, node, FrameStream(theirs))
         yield FrameStream(ours)
 
-    owner = Confirmations(SimpleNamespace(node="a"), lambda: state, Wakeup(), confirm_here)
-    return Confirmations(SimpleNamespace(node=node, connect=connect), lambda: state, Wakeup(), confirm_here), connect
+    owner = Confirmations(SimpleNamespace(node="a"), lambda: state, confirm_here, no_permit)
+    return Confirmations(SimpleNamespace(node=node, connect=connect), lambda: state, confirm_here, no_permit), connect
 
 
 async def progress_for_ten_minutes(_hold, on_progress, **_options):
@@ -87,3 +90,19 @@ async def test_ingress_gives_up_when_the_progress_ends(autojump_clock, nursery, 
     with pytest.raises(NotAvailableError, match="no standby has it"):
         await confirmations(nursery, node, stall)[0].confirm(HOLD)
     assert trio.current_time() == 630
+
+
+async def test_ingress_gives_up_as_soon_as_the_epoch_has_ended(autojump_clock, nursery):
+    state = SimpleNamespace(failover={"shop": group()}, allocation_table=AllocationTable())
+    ingress = Confirmations(SimpleNamespace(node="a"), lambda: state, progress_for_ten_minutes, no_permit)
+
+    async def change_state():
+        for epoch in (EPOCH, EPOCH + 1):
+            await trio.sleep(5)
+            state.failover["shop"] = group(epoch=epoch)
+            ingress.on_state()
+
+    nursery.start_soon(change_state)
+    with pytest.raises(NotAvailableError, match="its owner has changed"):
+        await ingress.confirm(HOLD)
+    assert trio.current_time() == 10
