@@ -2,8 +2,9 @@
 
 import mmap
 import os
-import time
 from contextlib import suppress
+
+import trio
 
 from tests.support.file_operations import KIB, fallocate, opened, toggle_flag, write_at, write_directly
 
@@ -49,11 +50,11 @@ class CountingWriter:
     def close(self):
         self._pages.close()
 
-    def write(self, steps, within_s):
-        """Take steps at random moments. Blocks."""
+    async def write(self, steps, within_s):
+        """Take steps at random moments."""
         for _ in range(steps):
-            time.sleep(self._rng.uniform(0, 2 * within_s / steps))
-            self.take_step(self._rng.choice(self.WAYS))
+            await trio.sleep(self._rng.uniform(0, 2 * within_s / steps))
+            await trio.to_thread.run_sync(self.take_step, self._rng.choice(self.WAYS))
 
     def take_step(self, way):
         self._ways.append(way)

@@ -30,6 +30,8 @@ from tests.support.patch_rounds import patch_rounds
 pytestmark = pytest.mark.medium
 
 BLOCK = 4 * KIB
+FIXED_SEEDS = "6 25"
+"""A pool as Orca creates it on Debian 12, and a host's own btrfs that differs from that in every way."""
 OFTEN_NEED_A_SNAPSHOT = (
     *("do_create_with_flag", "do_empty_and_toggle_copy_on_write", "do_toggle_flag"),
     *("do_link", "do_make_special_file"),
@@ -170,7 +172,7 @@ async def concurrent_writers(rounds):
     ):
         await rounds.take_snapshot()
         # The writes have to fall into a round however fast the machine is.
-        first.write(10, 0)
+        await first.write(10, 0)
         began = time.monotonic()
         await rounds.make_patch()
         round_s = time.monotonic() - began
@@ -179,7 +181,7 @@ async def concurrent_writers(rounds):
             within_s = round_s * rng.choice((0.5, 1, 2, 4))
             async with trio.open_nursery() as nursery:
                 for writer in (first, second):
-                    nursery.start_soon(trio.to_thread.run_sync, writer.write, rng.choice((1, 3, 10, 30)), within_s)
+                    nursery.start_soon(writer.write, rng.choice((1, 3, 10, 30)), within_s)
                 if rng.random() < 0.2:
                     nursery.start_soon(rounds.commit_for_another_project)
                 await trio.sleep(rng.uniform(0, within_s))
@@ -209,7 +211,7 @@ async def play(scenario, seed, directory):
     return rounds.share_of_patches >= expected_share
 
 
-@pytest.mark.parametrize("seed", [int(seed) for seed in os.environ.get("ORCA_FILE_SEEDS", "6 25").split()])
+@pytest.mark.parametrize("seed", [int(seed) for seed in os.environ.get("ORCA_FILE_SEEDS", FIXED_SEEDS).split()])
 @pytest.mark.parametrize("scenario", SCENARIOS)
 async def test_patched_copy_equals_the_live_data(scenario, seed, tmp_path):
     assert await play(scenario, seed, tmp_path), "too few rounds were patches"
