@@ -163,7 +163,7 @@ async def test_poll_tries_each_head_once_and_reports_an_outage_once(tmp_path, mo
 
 
 async def test_failed_fetch_is_not_tried_again_at_once(autojump_clock, nursery, monkeypatch):
-    world = world_with(replace(HOOK, credentials=None, error="the git host is down"))
+    world = world_with(replace(HOOK, credentials=None, fetch_error="the git host is down"))
     asked_at = []
 
     async def read_head(*_):
