@@ -193,6 +193,12 @@ def _host_disk(path: Path) -> HostDisk:
     return HostDisk(usage.total, usage.free, allocates_cheaply=kind in {"ext4", "xfs"})
 
 
+def _read_fields(path: str) -> list[bytes]:
+    """Return the words in a small file of the kernel's. Every held write reads several, so this uses no buffer."""
+    with open(path, "rb", buffering=0) as file:  # noqa: PTH123 - a Path takes as long as the read
+        return file.read(4096).split()
+
+
 class Pool:
     """A mounted pool. `mount` identifies this mount: the kernel gives each one a new number. The constructor blocks.
 
@@ -206,6 +212,7 @@ class Pool:
         self._file_bytes_max = file_bytes_max
         self._free_bytes_min = free_bytes_min
         self._sysfs, self.mount = _identify(root)
+        self._devices = str(self._sysfs / "devices")
         self._is_own = (self._sysfs / "label").read_text().strip() == LABEL
         self.quotas = SimpleQuotas(root, self._sysfs) if self._is_own else None
         self._device = mount_of(root, read_mounts()).source
@@ -282,7 +289,7 @@ class Pool:
         progress = ""
         if self._pending_writes:
             for counters in self._device_counters():
-                progress += f"{counters[0]} {counters[4]} "  # the completed reads and writes
+                progress += f"{int(counters[0])} {int(counters[4])} "  # the completed reads and writes
 
         if not progress or progress != self._progress:
             self._progress = progress
@@ -297,10 +304,10 @@ class Pool:
         """Return how much has been read from the pool's devices or written to them. It never blocks."""
         return sum((int(counters[2]) + int(counters[6])) * _SECTOR_BYTES for counters in self._device_counters())
 
-    def _device_counters(self) -> list[list[str]]:
+    def _device_counters(self) -> list[list[bytes]]:
         """Return the fields of the kernel's `stat` file for each device; none if the pool is gone."""
         try:
-            return [(device / "stat").read_text().split() for device in (self._sysfs / "devices").iterdir()]
+            return [_read_fields(f"{device.path}/stat") for device in os.scandir(self._devices)]
         except OSError:
             return []
 

@@ -35,6 +35,8 @@ FULL_STREAM_BYTES_MAX: Final = 8 * 2**20
 DAMAGE_REPORT_S: Final = 3600.0
 """How long damage is reported. Small volumes are replaced before an alert could fire, but the disk may be failing."""
 DIFFERED: Final = "differed between its owner and a standby, and either disk may be at fault; the standby's copy"
+RECHECK_S: Final = 0.1
+"""Increments can arrive hundreds of times a second, and a check of the newest snapshot serves those of this time."""
 REPLAY_POLL_S: Final = 0.25
 REPLAY_RETRY_S: Final = 5.0
 
@@ -57,6 +59,7 @@ class Receiver:
         self._reading_journal = trio.Lock()
         self._journal_grew = Wakeup()
         self._offered_at = -math.inf
+        self._checked_at = -math.inf
         self._current_until_ms: dict[SnapshotId | None, WallMs] = {}
         """When the owner last found that a snapshot had everything, for the newest one and for later ones."""
         self._damaged_at: float | None = None
@@ -98,8 +101,10 @@ class Receiver:
                     self._offered_at = trio.current_time()
 
     async def _serve(self, offer: Offer, stream: ChunkStream) -> None:
-        await self.check_intact()
-        await self._store.update(lambda record: with_offered(record, offer))
+        if not offer.increments or trio.current_time() >= self._checked_at + RECHECK_S:
+            await self.check_intact()
+        if with_offered(self._store.record, offer) is not self._store.record:
+            await self._store.update(lambda record: with_offered(record, offer))
         await self._append(offer, stream)
         standing = await self._respond(offer, stream)
         if standing is Standing.BEHIND:
@@ -119,6 +124,7 @@ class Receiver:
         tampering = await on_disk(self._store.find_tampering)
         if tampering:
             await self._mark_damaged(tampering)
+        self._checked_at = trio.current_time()
 
     async def _respond(self, offer: Offer, stream: ChunkStream) -> Standing:
         """Send the inventory, and return what it tells the owner."""

@@ -44,7 +44,10 @@ PROOF_WAIT_S: Final = 0.05
 OVERLAP_AFTER_S: Final = 1.0
 """How long new tickets wait for the previous round to be confirmed."""
 ASK_OTHERS_AFTER_S: Final = 0.05
-"""How long one standby has to confirm an unchanged snapshot, before the others are asked too."""
+"""How long one standby has to confirm an unchanged snapshot, before the others are asked too.
+
+The others also get increments only this often. Under many small writes, they then take a dozen with one sync.
+"""
 RENEW_AFTER_S: Final = 0.5
 """The age at which a lease that is in use is renewed, so that no response has to wait for that."""
 RETRY: Final = Backoff(first_s=0.1, max_s=2.0)
@@ -360,20 +363,17 @@ class Shipping:
         # Its journal may have passed the last snapshot, and it would take an offer of that for a restored owner's.
         if self.has_patches and not lane.has_journal:
             return math.inf
-        if lane.acknowledged is None or lane.failures or not lane.has_stored(self.milestone):
+        acknowledged = lane.acknowledged
+        if acknowledged is None or lane.failures or not lane.has_stored(self.milestone) or lane.needs_renewal:
             return lane.retry_at
-        if lane.acknowledged.snapshot != latest.snapshot or lane.needs_renewal:
-            return lane.retry_at
-
-        heartbeat_at = lane.heard_at + HEARTBEAT_S
-        if lane.acknowledged.tickets == latest.tickets:
-            return heartbeat_at
-        if lane.acknowledged.tickets < self._storing_ticket:
+        if acknowledged.tickets < min(self._storing_ticket, latest.tickets):
             return lane.retry_at  # that caller may be waiting for this very standby
 
-        # Only responses are waiting, and the standby has their data.
-        if self.is_confirmed(latest.tickets):
-            return heartbeat_at
+        # At most responses are waiting, for which one standby is enough.
+        if acknowledged.snapshot != latest.snapshot:
+            return lane.retry_at if self._fastest in {None, node} else lane.offered_at + ASK_OTHERS_AFTER_S
+        if acknowledged.tickets == latest.tickets or self.is_confirmed(latest.tickets):
+            return lane.heard_at + HEARTBEAT_S
         return lane.retry_at if node == self._fastest else self._began_at + ASK_OTHERS_AFTER_S
 
     def begin_offer(self, node: NodeId, record: MemberRecord, now: float) -> Offer:
@@ -468,6 +468,8 @@ class Shipping:
     def on_failure(self, node: NodeId, reason: str, now: float) -> None:
         """Record that an offer has failed."""
         lane = self.lanes[node]
+        if node == self._fastest:
+            self._fastest = None
         lane.retry_at = now + RETRY.delay_s(lane.failures)
         lane.sending = None
         lane.pace.abandon()

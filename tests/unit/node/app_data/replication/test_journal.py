@@ -212,9 +212,16 @@ def test_standby_that_confirms_in_place_of_a_late_one_is_asked_first_from_then_o
     assert shipping.next_offer_at("c") <= 0 < shipping.next_offer_at("b")
 
 
-@pytest.mark.parametrize(("number", "may_journal"), [(2, True), (1, False)], ids=["changed", "must be stored"])
-def test_other_rounds_go_to_every_standby_at_once(shipping, number, may_journal):
-    write(shipping, number, may_journal=may_journal)
+def test_other_standbys_get_increments_in_batches_unless_the_fastest_fails(shipping):
+    write(shipping, 2)
+    assert (shipping.next_offer_at("b"), shipping.next_offer_at("c")) == (-math.inf, ASK_OTHERS_AFTER_S)
+    shipping.on_failure("b", "it does not respond", 0.0)
+    assert shipping.next_offer_at("c") <= 0
+
+
+@pytest.mark.parametrize("number", [1, 2], ids=["unchanged", "changed"])
+def test_snapshot_that_must_be_stored_goes_to_every_standby_at_once(shipping, number):
+    write(shipping, number, may_journal=False)
     respond(shipping, "b", stored=number)
     assert shipping.next_offer_at("c") <= 0
 
