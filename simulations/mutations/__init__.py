@@ -111,7 +111,7 @@ DropsTheParent                   1  failover   history
 KeepsEverySnapshot               1  failover   space
 ReportsBeforeTheReplay           3  failover   durability
 GivesUpAFailedReplay             3  failover   durability
-ReplaysOnlyTheLastPatch          1  failover   durability
+ReplaysOnlyTheLastPatch          2  failover   durability
 ConfirmsBeforeTheSync            1  failover   durability
 ForgetsAnUnrecordedSnapshot      3  failover   durability
 StartsWhatItCannotStore         12  failover   durability

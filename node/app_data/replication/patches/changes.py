@@ -8,6 +8,7 @@ items is compared at first. If the differences there add up to the new total, no
 import stat
 from collections import defaultdict
 from collections.abc import Callable, Iterable
+from itertools import starmap
 from typing import Final, NamedTuple
 
 from node.app_data.pool.tree_search import Inode, ItemType, read_inode
@@ -16,7 +17,7 @@ from node.app_data.replication.patches.known_tree import Difference, Items, Span
 from node.app_data.replication.patches.limits import NeedsSnapshotError
 
 NEARBY_NAMES: Final = 32
-NEARBY_BYTES: Final = 64 * 1024
+NEARBY_BYTES: Final = 16 * 1024
 """How far the neighbourhood reaches, in a directory and in a file."""
 
 
@@ -34,7 +35,7 @@ class InodeChange(NamedTuple):
 def find_changes(trees: Trees, since: int) -> list[InodeChange]:
     """Return the inodes that have a name and have changed after the transaction `since`."""
     written: defaultdict[tuple[int, int], Items] = defaultdict(dict)
-    for (number, item_type, offset), item in trees.written_after(since):
+    for (number, item_type, offset), item in trees.written_after(since).items():
         written[number, item_type][offset] = item
 
     changes = []
@@ -64,19 +65,32 @@ def _change_of(trees: Trees, number: int, after: Inode, own_type: ItemType, writ
     xattrs_before |= read_xattrs(xattrs.removed.values())
 
     if own_type is ItemType.DIRECTORY_ENTRY:
-        spans = _merged((index - NEARBY_NAMES, index + NEARBY_NAMES) for index in written)
-        growth = after.size - before.size
-        weigh = _weight_of_name
+        items = _compare(trees, number, own_type, written, after.size - before.size)
     else:
-        extents = (read_extent(start, item) for start, item in written.items())
-        spans = _merged((extent.start - NEARBY_BYTES, extent.end + NEARBY_BYTES) for extent in extents)
-        growth = after.allocated_bytes - before.allocated_bytes
-        weigh = _weight_of_extent
-
-    items = trees.compare(number, own_type, spans)
-    if _total(items.added, weigh) - _total(items.removed, weigh) != growth:
-        items = trees.compare(number, own_type)
+        items = _compare(trees, number, own_type, written, after.allocated_bytes - before.allocated_bytes)
     return InodeChange(number, before, after, items, xattrs_before, xattrs_after)
+
+
+def _compare(trees: Trees, number: int, item_type: ItemType, written: Items, growth: int) -> Difference:
+    """Compare ever more of an inode's items, until the differences explain the `growth` of its total."""
+    is_directory = item_type is ItemType.DIRECTORY_ENTRY
+    weigh = _weight_of_name if is_directory else _weight_of_extent
+    around = _around_name if is_directory else _around_extent
+
+    unknown = {at: item for at, item in written.items() if not trees.is_known((number, item_type, at), item)}
+    for centres in (unknown, written):
+        difference = trees.compare(number, item_type, _merged(starmap(around, centres.items())))
+        if _total(difference.added, weigh) - _total(difference.removed, weigh) == growth:
+            return difference
+    return trees.compare(number, item_type)
+
+
+def _around_name(index: int, _item: bytes) -> Span:
+    return index - NEARBY_NAMES, index + NEARBY_NAMES
+
+
+def _around_extent(start: int, item: bytes) -> Span:
+    return start - NEARBY_BYTES, read_extent(start, item).end + NEARBY_BYTES
 
 
 def _known_inode(trees: Trees, number: int) -> Inode | None:

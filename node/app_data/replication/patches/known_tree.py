@@ -1,6 +1,7 @@
 """Compare the live tree with the one that a snapshot and its patches describe. Blocks, and raises OSError."""
 
 from collections.abc import Iterable
+from dataclasses import dataclass, field
 from itertools import islice
 from typing import NamedTuple, TypeAlias
 
@@ -23,22 +24,37 @@ class Difference(NamedTuple):
     added: Items
 
 
+@dataclass
+class KnownTree:
+    """What the patches so far have added to their snapshot. `last_written` has the leaves that the last one read."""
+
+    edits: Edits = field(default_factory=dict)
+    last_written: dict[Key, bytes] = field(default_factory=dict)
+
+
 class Trees:
-    """The two trees while one patch is made. `live` and `snapshot` are descriptors, and `edits` are those so far.
+    """The two trees while one patch is made. `live` and `snapshot` are descriptors.
 
     It raises NeedsSnapshotError once it has read too much.
     """
 
-    def __init__(self, live: int, snapshot: int, edits: Edits) -> None:
+    def __init__(self, live: int, snapshot: int, known: KnownTree) -> None:
         self.live = live
         self._snapshot = snapshot
-        self._edits = edits
+        self._known = known
+        self._written: dict[Key, bytes] = {}
         self._new_edits: Edits = {}
         self._budget = Budget(ITEMS_MAX, "metadata")
 
-    def written_after(self, transaction: int) -> list[tuple[Key, bytes]]:
+    def written_after(self, transaction: int) -> dict[Key, bytes]:
         """Return the live items that have changed after `transaction`, and the others in their leaves."""
-        return self._read(search(self.live, (TOP_DIRECTORY, 0, 0), (LAST_INODE, 255, ANY), since=transaction + 1))
+        found = search(self.live, (TOP_DIRECTORY, 0, 0), (LAST_INODE, 255, ANY), since=transaction + 1)
+        self._written = dict(self._read(found))
+        return self._written
+
+    def is_known(self, key: Key, item: bytes) -> bool:
+        """Return true if a live item is known to be as at the last patch. That takes no search, and misses many."""
+        return self._known.last_written.get(key) == item
 
     def live_items(self, inode: int, item_type: ItemType, span: Span = EVERYTHING) -> Items:
         """Return items of the live tree."""
@@ -48,7 +64,7 @@ class Trees:
         """Return items as they were at the last patch."""
         items = self._items_of(self._snapshot, inode, item_type, span)
         first, last = span
-        for offset, item in self._edits.get((inode, item_type), {}).items():
+        for offset, item in self._known.edits.get((inode, item_type), {}).items():
             if item is None:
                 items.pop(offset, None)
             elif first <= offset <= last:
@@ -73,7 +89,8 @@ class Trees:
     def accept(self) -> None:
         """Add the changes to the known tree, once their patch is certain to be used."""
         for subject, edits in self._new_edits.items():
-            self._edits.setdefault(subject, {}).update(edits)
+            self._known.edits.setdefault(subject, {}).update(edits)
+        self._known.last_written = self._written
 
     def _items_of(self, tree: int, inode: int, item_type: ItemType, span: Span) -> Items:
         first, last = span

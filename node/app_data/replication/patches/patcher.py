@@ -8,7 +8,7 @@ from node.app_data.pool import subvolumes
 from node.app_data.pool.tree_search import TOP_DIRECTORY, ItemType, read_inode
 from node.app_data.replication.patches.changes import find_changes
 from node.app_data.replication.patches.contents import content_commands
-from node.app_data.replication.patches.known_tree import Edits, Trees
+from node.app_data.replication.patches.known_tree import KnownTree, Trees
 from node.app_data.replication.patches.limits import DATA_BYTES_MAX, Budget, NeedsSnapshotError
 from node.app_data.replication.patches.metadata import check_flags, metadata_commands, times_command
 from node.app_data.replication.patches.names import name_commands, path_of
@@ -35,7 +35,7 @@ class Patcher:
         self._live_id = snapshot.parent
         self.transaction = snapshot.created_in
         """That of the last patch, or else of the snapshot."""
-        self._edits: Edits = {}
+        self._known = KnownTree()
 
     def next_patch(self) -> Patch:
         """Return what has changed since the last patch, including all that was written before this call.
@@ -44,7 +44,7 @@ class Patcher:
         """
         with subvolumes.opened(self._live) as live, subvolumes.opened(self.base) as base:
             for _ in range(ATTEMPTS):
-                patch = self._attempt(Trees(live, base, self._edits))
+                patch = self._attempt(Trees(live, base, self._known))
                 if patch is not None:
                     return patch
         raise NeedsSnapshotError("the data keeps changing")
