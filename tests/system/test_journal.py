@@ -263,16 +263,20 @@ async def test_both_standbys_store_the_same_snapshot_soon_after_a_journalled_wri
 
 
 @pytest.mark.usefixtures("no_timers")
-@pytest.mark.parametrize("reason", ["large write", "little room"])
+@pytest.mark.parametrize("reason", ["large write", "little room", "unwritable journal"])
 async def test_write_is_stored_before_it_is_confirmed_if_the_journal_cannot_take_it(directory, reason):
     async with journalling_pair(directory) as pair:
         await post(pair, "a")
         if reason == "large write":
             (pair.owner.live / "video").write_bytes(os.urandom(2 * MIB))
-        else:
+        elif reason == "little room":
             pair.standby.pool.space = pair.standby.pool.space._replace(free=40 * MIB)
+        else:
+            pair.standby.journal.unlink()
+            pair.standby.journal.mkdir()
         await post(pair, "b")
         assert rows_in(pair.copy) == ["a", "b"]
+        assert not pair.sender.shipping.lanes["standby"].failures
 
 
 @pytest.mark.usefixtures("no_timers")

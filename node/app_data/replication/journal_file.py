@@ -58,18 +58,19 @@ class JournalFile:
             raise ConflictError(corruption)
         return tuple(increments)
 
-    def append(self, increments: tuple[Increment, ...], *, is_first: bool) -> None:
-        """Add increments, and return once they are on disk. The first ones replace all that the file had."""
+    def append(self, increments: tuple[Increment, ...], *, is_first: bool) -> int:
+        """Add increments, and return their size once they are on disk. The first ones replace all that the file had."""
         flags = os.O_WRONLY | os.O_CREAT | (os.O_TRUNC if is_first else os.O_APPEND)
         with os.fdopen(os.open(self._path, flags, 0o600), "wb") as file:
             place = file.seek(0, os.SEEK_END)
-            file.write(encode_record(self._id, place, _INCREMENTS, msgspec.msgpack.encode(increments)))
+            size_bytes = file.write(encode_record(self._id, place, _INCREMENTS, msgspec.msgpack.encode(increments)))
             file.flush()
             os.fdatasync(file.fileno())
 
         if not self._is_directory_synced:
             sync_directory(self._path.parent)
             self._is_directory_synced = True
+        return size_bytes
 
     def clear(self) -> None:
         """Drop increments that are obsolete. A crash may bring them back, so this needs no sync."""

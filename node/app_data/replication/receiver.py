@@ -37,6 +37,9 @@ DAMAGE_REPORT_S: Final = 3600.0
 DIFFERED: Final = "differed between its owner and a standby, and either disk may be at fault; the standby's copy"
 RECHECK_S: Final = 0.1
 """Increments can arrive hundreds of times a second, and a check of the newest snapshot serves those of this time."""
+APPEND_RETRY_S: Final = 30.0
+SYNC_BYTES: Final = 16 * 1024
+"""About what the host's file system writes for a sync, beyond the data."""
 REPLAY_POLL_S: Final = 0.25
 REPLAY_RETRY_S: Final = 5.0
 
@@ -60,6 +63,7 @@ class Receiver:
         self._journal_grew = Wakeup()
         self._offered_at = -math.inf
         self._checked_at = -math.inf
+        self._append_failed_at = -math.inf
         self._current_until_ms: dict[SnapshotId | None, WallMs] = {}
         """When the owner last found that a snapshot had everything, for the newest one and for later ones."""
         self._damaged_at: float | None = None
@@ -137,8 +141,9 @@ class Receiver:
         return standing_of(inventory, offer.snapshot, may_journal=offer.may_journal)
 
     def _has_room(self) -> bool:
-        """Return whether the pool is sure to have the space for a replay."""
-        return not self._store.pool.space.is_low
+        """Return whether the journal is likely to have the space for increments, and the pool sure to for a replay."""
+        has_failed = trio.current_time() < self._append_failed_at + APPEND_RETRY_S
+        return not (has_failed or self._store.pool.space.is_low)
 
     # Snapshots.
 
@@ -232,9 +237,16 @@ class Receiver:
         pending = self.journal.pending(record)
         self.journal = Journal((*pending, *added), is_synced=False)
         self._journal_grew.notify()
-        with store.pool.writing(), store.measuring_wear():
-            await on_disk(self._journal_file.append, added, is_first=not pending)
+        try:
+            with store.pool.writing(), store.measuring_wear():
+                written_bytes = await on_disk(self._journal_file.append, added, is_first=not pending)
+        except ConflictError:
+            # The host's disk can be full while the pool's file has room, and then snapshots still confirm writes.
+            self._append_failed_at = trio.current_time()
+            return
         self.journal = self.journal._replace(is_synced=True)
+        if store.journal.parent != store.directory:
+            store.wear.add(written_bytes + SYNC_BYTES)
 
     async def _clear_journal(self) -> None:
         if not self.journal.pending(self._store.record):
