@@ -9,6 +9,7 @@ import time
 from pathlib import Path
 
 from node.app_data.pool import content_digest
+from orca.model.failover import SnapshotId
 from tests.support.hosts.cluster import wait_for
 from tests.support.waiting import pause
 
@@ -76,11 +77,11 @@ def digests_of_one_snapshot(site):
     common = set.intersection(*(set(map(tuple, json.loads(record.out).get("snapshots", ()))) for record in records))
     if not common:
         return None
-    epoch, number = max(common)
+    newest = SnapshotId(*max(common))
     kept = {host: str(host.pool_file.with_name("mnt") / "compared") for host in hosts}
     try:
         for host, copy in copies.items():
-            if host.run("sh", "-c", f"btrfs subvolume snapshot -r {copy}/snapshots/{epoch}-{number} {kept[host]}").code:
+            if host.run("sh", "-c", f"btrfs subvolume snapshot -r {copy}/snapshots/{newest.name} {kept[host]}").code:
                 return None
         digest = (sys.executable, "-I", "-S", content_digest.__file__)
         return {host.name: host.run(*digest, kept[host]).good().out for host in hosts}

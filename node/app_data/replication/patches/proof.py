@@ -25,6 +25,8 @@ _log = structlog.get_logger("orca.storage")
 REPORT_S: Final = 3600.0
 """How long a difference is reported. Patches stay off after that."""
 REPORTED_CHARS_MAX: Final = 200
+RETRY_S: Final = 3.0
+"""Long enough for the pool to be measured again."""
 _PATCHED: Final = "patched"
 """The name of the result among the snapshots. No record lists it, so it is collected as garbage afterwards."""
 
@@ -79,16 +81,24 @@ class PatchProofs:
         await store.update(lambda record: record.with_wrong_patch(VERSION))
 
     async def _find_difference(self, patches: tuple[Increment, ...], base: Path, patched: Path, snapshot: Path) -> str:
-        if await on_disk(patched.exists):
-            await btrfs.run("btrfs", "subvolume", "delete", patched)
-
-        next_chunk = await stream_of(self._store, patches, _PATCHED)
         try:
-            await self._writer.write(next_chunk)
-        except ConflictError as error:
+            await self._apply(patches, patched)
+        except ConflictError:
+            # Only a failure that is not the disk's, and that comes back, is the fault of the patches.
+            await trio.sleep(RETRY_S)
+            await self._store.rewrite()
             if self._store.pool.space.is_low:
                 raise
-            return f"they cannot be applied: {error.message}"  # a takeover would have failed in the same way
+            try:
+                await self._apply(patches, patched)
+            except ConflictError as error:
+                return f"they cannot be applied: {error.message}"
 
         output = await btrfs.run(sys.executable, "-P", "-m", comparison.__name__, base, patched, snapshot)
         return output.strip()
+
+    async def _apply(self, patches: tuple[Increment, ...], patched: Path) -> None:
+        if await on_disk(patched.exists):
+            await btrfs.run("btrfs", "subvolume", "delete", patched)
+        next_chunk = await stream_of(self._store, patches, _PATCHED)
+        await self._writer.write(next_chunk)

@@ -46,6 +46,14 @@ def test_each_new_cause_is_reported_and_the_last_one_resolves():
     assert record(world, events, 5).keys() == {EventKind.FAILOVER_PROTECTED}
 
 
+def test_wrong_patch_raises_an_alert():
+    world, events = FailoverWorld.running(), FailoverEvents()
+    world.faults["b"] = {"wrong_patch": "data/db has other contents"}
+    (draft,) = record(world, events, 35).values()
+    assert draft.kind is EventKind.FAILOVER_DEGRADED
+    assert "on b, patches differed from their snapshot (data/db has other contents)" in draft.message
+
+
 def test_lasting_delay_is_reported_without_calling_the_project_unprotected():
     world, events = FailoverWorld.running(), FailoverEvents()
     world.faults["a"] = {"delay": HoldDelay.SLOW}

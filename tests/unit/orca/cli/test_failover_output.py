@@ -111,6 +111,16 @@ def test_status_says_when_replication_delays_responses(delay, effect):
     assert "recently" not in text
 
 
+@pytest.mark.parametrize(
+    ("field", "remark"),
+    [("is_wear_limited", "slowed to spare the disks"), ("distrusts_patches", "slower until Orca is upgraded")],
+)
+def test_status_says_what_slows_held_writes(field, remark):
+    text = status_text(FailoverWorld.running(schema=SCHEMA), a={field: True})
+    assert text.startswith("shop: failover protected")
+    assert f"! shop: held writes are {remark}" in text
+
+
 def test_copy_on_a_standby_is_not_listed_as_another_volume():
     (volume,) = volumes(
         FailoverWorld.running(schema=SCHEMA), {"n-a": {"shop/data": 5}, "n-b": {"shop/data": 5}}
