@@ -5,6 +5,7 @@ calls `Wakeup.notify`, and idle tasks wait for it.
 """
 
 import math
+from contextlib import nullcontext
 
 import trio
 
@@ -29,6 +30,7 @@ class Wakeup:
 
     async def wait(self, heard: int, longest_s: float = math.inf) -> None:
         """Wait until the count exceeds `heard`, or for `longest_s`, which may be infinite."""
-        with trio.move_on_after(max(0.0, longest_s)):
+        # A cancel scope costs as much as the rest of a wait, and each held response wakes many tasks.
+        with nullcontext() if longest_s == math.inf else trio.move_on_after(max(0.0, longest_s)):
             while self._count <= heard:
                 await self._event.wait()

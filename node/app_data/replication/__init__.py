@@ -38,5 +38,7 @@ virtual machine, a replaced owner can release outdated reads for the rest of the
 takeover. A write that reaches a new owner by a way that neither state shows, such as through another project, has only
 the protection of a read from this hold.
 
+With `permits`, the daemon and the gate use the lease in the same way without a round. That package has their rules.
+
 An owner without standbys runs a `sender` too, whose snapshots only serve its history.
 """

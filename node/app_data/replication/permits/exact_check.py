@@ -5,6 +5,7 @@ thread. The loop waits for that thread briefly, because being woken through trio
 check. A node has one pool, so one thread serves all projects.
 """
 
+import functools
 import math
 import os
 import queue
@@ -79,8 +80,14 @@ class ExactCheck:
             self._results.put(_Result(has_changed, ended_at + PAUSE_S if was_slow else -math.inf))
 
 
+@functools.lru_cache
+def _path_of(encoded: bytes) -> Path:
+    """Parsing a path, and joining it again, takes longer than a call to the kernel."""
+    return Path(os.fsdecode(encoded))
+
+
 def _has_changed(permit: Permit) -> bool:
     try:
-        return subvolumes.has_changed_since(Path(os.fsdecode(permit.live)), permit.live_id, permit.transaction)
+        return subvolumes.has_changed_since(_path_of(permit.live), permit.live_id, permit.transaction)
     except OSError:  # the owner's next round reports it
         return True
