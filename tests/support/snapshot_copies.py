@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager, contextmanager
 import trio
 
 from node.app_data.pool import btrfs, subvolumes
-from node.app_data.replication.send_stream.increment_reader import IncrementReader
+from node.app_data.replication.increment_reader import IncrementReader
 from node.app_data.replication.send_stream.reader import send_extended_stream, send_kernel_stream
 from node.app_data.replication.send_stream.writer import SnapshotWriter
 from tests.support.file_operations import describe

@@ -17,10 +17,10 @@ from node.app_data.pool.set_aside import SetAsideArea
 from node.app_data.pool.space import MIB
 from node.app_data.replication import increments, journal
 from node.app_data.replication import receiver as receiver_module
+from node.app_data.replication.increment_reader import IncrementReader
 from node.app_data.replication.journal_file import JournalFile
-from node.app_data.replication.patches.proof import PatchProofs
+from node.app_data.replication.patch_proofs import PatchProofs
 from node.app_data.replication.receiver import Receiver
-from node.app_data.replication.send_stream.increment_reader import IncrementReader
 from node.app_data.replication.send_stream.writer import SnapshotWriter
 from node.core.clock_and_ids import SystemIds
 from orca.model.failover import CopyFault

@@ -5,11 +5,12 @@ A held write goes through these steps:
 1. When a request begins, the ingress notes the group's epoch. Once the app has responded, it asks the owner of that
    epoch to confirm the write (`confirmation`).
 2. The owner begins one of its `rounds` when `shipping` says so (`gathering`, `wear_limit`). The round describes a small
-   change as one of the `patches`, and otherwise takes a snapshot. Below, a patch counts as a snapshot.
+   change as one of the `patches`, and otherwise takes a snapshot. A process does that while a response waits
+   (`increment_reader`, `increment_process`). Below, a patch counts as a snapshot.
 3. The `sender` offers it to each standby (`lane`, `messages`). A standby's `receiver` accepts the offer and makes the
    snapshot durable, and only then responds. It appends a patch or a small stream to its `journal` (`increments`,
    `journal_file`). Otherwise it writes the snapshot (`send_stream`), syncs it and adds it to its record
-   (`record_changes`).
+   (`record_changes`). It applies its journal only for a takeover (`replay_stream`), or as a check (`patch_proofs`).
 4. The response of one synchronous standby confirms the write, and the ingress releases the app's response. It fails
    that instead if nothing progresses (`patience`).
 

@@ -18,7 +18,7 @@ from node.app_data.replication.journal import Journal
 from node.app_data.replication.journal_file import JournalFile
 from node.app_data.replication.lease import GrantedLease
 from node.app_data.replication.messages import Increment, Offer, Standing, standing_of
-from node.app_data.replication.patches.proof import PatchProofs
+from node.app_data.replication.patch_proofs import PatchProofs
 from node.app_data.replication.record_changes import rejection_of, with_offered, with_received, with_replayed
 from node.app_data.replication.replay_stream import stream_of
 from node.app_data.replication.send_stream.writer import SnapshotWriter

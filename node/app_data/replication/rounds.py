@@ -11,10 +11,10 @@ from msgspec.structs import replace
 from node.app_data.pool import btrfs, subvolumes
 from node.app_data.pool.member_record import MemberRecord
 from node.app_data.pool.member_store import MemberStore
+from node.app_data.replication.increment_reader import IncrementReader
 from node.app_data.replication.lane import Round
 from node.app_data.replication.messages import Increment
 from node.app_data.replication.record_changes import with_taken
-from node.app_data.replication.send_stream.increment_reader import IncrementReader
 from node.app_data.replication.shipping import Shipping
 from node.app_data.volumes.transfer.local_volumes import on_disk
 from orca.clock_rng_ids import Clock

@@ -15,5 +15,5 @@ flags or a file without copy on write.
 
 A standby keeps patches in its journal, and applies all that follow a snapshot as one `stream`. It needs them only for a
 takeover, so a wrong patch would stay unnoticed until then. Therefore it regularly applies them just to compare the
-result with a snapshot of the same instant (`proof`, `comparison`).
+result with a snapshot of the same instant (`comparison`).
 """

@@ -13,6 +13,5 @@ So the owner adds commands for holes and flags (`reader`, `extension`, `file_fla
 with a process of its own (`writer`, `writer_process`, `file_changes`). The result is a received subvolume like that of
 `btrfs receive`.
 
-While a response waits, the owner makes its patches and snapshots in a process too (`increment_process`,
-`increment_reader`). Both kinds of process stay between snapshots (`resident_process`).
+That process stays between snapshots (`resident_process`).
 """

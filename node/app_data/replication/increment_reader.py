@@ -7,8 +7,8 @@ from typing import NamedTuple
 import msgspec
 import trio
 
-from node.app_data.replication.send_stream import increment_process
-from node.app_data.replication.send_stream.increment_process import RESPONSE_HEADER, MakePatch, TakeSnapshot
+from node.app_data.replication import increment_process
+from node.app_data.replication.increment_process import RESPONSE_HEADER, MakePatch, TakeSnapshot
 from node.app_data.replication.send_stream.resident_process import Pipes, ResidentProcess
 
 
