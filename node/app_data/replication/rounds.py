@@ -74,6 +74,8 @@ class Rounds:
         until = self._shipping.lease_ends_at()
         if self._latest is None or self.has_nested_subvolumes or now >= until:
             return None
+        if not self._is_settled:  # after a write another is likely, and a check would commit it without its neighbours
+            return None
         return LeasedData(self._store.live, *self._latest.data, until)
 
     async def run_one(self) -> None:
