@@ -212,7 +212,7 @@ class Pool:
         self._file_bytes_max = file_bytes_max
         self._free_bytes_min = free_bytes_min
         self._sysfs, self.mount = _identify(root)
-        self._devices = str(self._sysfs / "devices")
+        self._device_stats = self._list_device_stats()
         self._is_own = (self._sysfs / "label").read_text().strip() == LABEL
         self.quotas = SimpleQuotas(root, self._sysfs) if self._is_own else None
         self._device = mount_of(root, read_mounts()).source
@@ -249,6 +249,7 @@ class Pool:
     async def maintain(self, may_grow: Callable[[PoolSpace], bool] = lambda _: True) -> None:
         """Measure the pool and resize it if needed. Raises ConflictError if it can no longer be used."""
         self.space = await on_disk(self.measure)
+        self._device_stats = self._list_device_stats()
         await self._keep_options()
         if self._file is None:
             return
@@ -304,10 +305,13 @@ class Pool:
         """Return how much has been read from the pool's devices or written to them. It never blocks."""
         return sum((int(counters[2]) + int(counters[6])) * _SECTOR_BYTES for counters in self._device_counters())
 
+    def _list_device_stats(self) -> list[str]:
+        return [str(device / "stat") for device in self._sysfs.glob("devices/*")]
+
     def _device_counters(self) -> list[list[bytes]]:
         """Return the fields of the kernel's `stat` file for each device; none if the pool is gone."""
         try:
-            return [_read_fields(f"{device.path}/stat") for device in os.scandir(self._devices)]
+            return list(map(_read_fields, self._device_stats))
         except OSError:
             return []
 

@@ -160,8 +160,7 @@ class Member:
     def renew_lease(self) -> None:
         """Take a ticket that nothing waits for. Its round asks the standbys again if their lease is getting old."""
         if self.sender is not None:
-            self.sender.shipping.take_ticket(trio.current_time(), may_journal=True, may_use_lease=True)
-            self._progress.notify()
+            self.sender.take_ticket(may_journal=True, may_use_lease=True)
 
     def _confirmation(
         self, hold: WriteHold, standby: NodeId | None, *, may_journal: bool, may_use_lease: bool = False
@@ -185,10 +184,7 @@ class Member:
             # An election that is called off gives the epoch a new sender, which knows nothing of earlier tickets.
             if self.sender is not None and self.sender is not sender and group.epoch == hold.epoch:
                 sender = self.sender
-                ticket = sender.shipping.take_ticket(
-                    trio.current_time(), may_journal=may_journal, may_use_lease=may_use_lease
-                )
-                self._progress.notify()
+                ticket = sender.take_ticket(may_journal=may_journal, may_use_lease=may_use_lease)
 
             if sender is None or sender is not self.sender:
                 return False

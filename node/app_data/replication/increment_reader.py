@@ -46,15 +46,16 @@ class IncrementReader:
         async with self._process.using() as pipes:
             with suppress(trio.BrokenResourceError):  # the process has failed, and says why
                 await pipes.stdin.send_all(msgspec.json.encode(request) + b"\n")
-            transaction, length = RESPONSE_HEADER.unpack(await _read_exactly(pipes, RESPONSE_HEADER.size))
-            return transaction, await _read_exactly(pipes, length)
+            response = bytearray()
+            await _read_at_least(pipes, response, RESPONSE_HEADER.size)
+            transaction, length = RESPONSE_HEADER.unpack_from(response)
+            await _read_at_least(pipes, response, RESPONSE_HEADER.size + length)
+            return transaction, bytes(response[RESPONSE_HEADER.size :])
 
 
-async def _read_exactly(pipes: Pipes, size_bytes: int) -> bytes:
-    received = bytearray()
-    while len(received) < size_bytes:
-        chunk = await pipes.stdout.receive_some(size_bytes - len(received))
+async def _read_at_least(pipes: Pipes, response: bytearray, size_bytes: int) -> None:
+    while len(response) < size_bytes:
+        chunk = await pipes.stdout.receive_some()
         if not chunk:
             raise await pipes.failure("btrfs")
-        received += chunk
-    return bytes(received)
+        response += chunk

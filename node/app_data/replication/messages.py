@@ -38,7 +38,7 @@ class Offer(msgspec.Struct, frozen=True, kw_only=True):
     The snapshot has nothing from after `taken_at_ms`, and `pins` are those of the owner's history.
 
     If the standby `may_journal`, it is enough that its journal ends with the snapshot. The `increments` lead there.
-    `mount` is that of the ownership. A patch is offered only in that way, and no stream follows.
+    `mount` is that of the ownership. A patch is offered only in that way. No stream follows it, but the next offer may.
 
     `equal_patches` must lead from an earlier snapshot to the very data of this one, which the standby is to check.
     `wrong_patch_in` passes on that field of a member's record, here and in the response.

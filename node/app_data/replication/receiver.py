@@ -17,7 +17,7 @@ from node.app_data.pool.member_store import MemberStore, UnreadableSnapshotError
 from node.app_data.replication.journal import Journal
 from node.app_data.replication.journal_file import JournalFile
 from node.app_data.replication.lease import GrantedLease
-from node.app_data.replication.messages import Increment, Offer, Standing, standing_of
+from node.app_data.replication.messages import Increment, Offer, Standing, read_offer, standing_of
 from node.app_data.replication.patch_proofs import PatchProofs
 from node.app_data.replication.record_changes import rejection_of, with_offered, with_received, with_replayed
 from node.app_data.replication.replay_stream import stream_of
@@ -26,7 +26,7 @@ from node.app_data.volumes.transfer.local_volumes import on_disk
 from node.core.system_calls import sync_file_system_of
 from node.core.wakeup import Wakeup
 from node.mesh.chunk_stream import ChunkStream
-from orca.errors import ConflictError, OrcaError
+from orca.errors import ConflictError, NodeUnreachableError, OrcaError
 from orca.model.failover import SnapshotId
 from orca.model.units import WallMs
 
@@ -39,7 +39,7 @@ RECHECK_S: Final = 0.1
 """Increments can arrive hundreds of times a second, and a check of the newest snapshot serves those of this time."""
 APPEND_RETRY_S: Final = 30.0
 SYNC_BYTES: Final = 16 * 1024
-"""About what the host's file system writes for a sync, beyond the data."""
+"""About what a file system writes for a sync of the journal, beyond the data."""
 REPLAY_POLL_S: Final = 0.25
 REPLAY_RETRY_S: Final = 5.0
 
@@ -80,17 +80,20 @@ class Receiver:
 
     async def run(self) -> None:
         """Run until cancelled, for as long as offers are served."""
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._writer.run)
-            nursery.start_soon(self._replay_when_due)
-            nursery.start_soon(self.proofs.run)
+        try:
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(self._writer.run)
+                nursery.start_soon(self._replay_when_due)
+                nursery.start_soon(self.proofs.run)
+        finally:
+            self.interrupt()  # an open stream must not go on using a journal that the next receiver reads
 
     def interrupt(self) -> None:
         """Abandon the snapshot that is arriving."""
         self._current.cancel()
 
     async def serve(self, offer: Offer, stream: ChunkStream) -> None:
-        """Respond to an offer. Raises OrcaError."""
+        """Respond to an offer, and after a patch also to the next one on `stream`. Raises OrcaError."""
         _check_accepted(self._store.record, offer, stream)
         if offer.is_comparison:
             await self._compare(offer, stream)
@@ -98,11 +101,22 @@ class Receiver:
 
         self.interrupt()  # the owner has given up any earlier offer
         with trio.CancelScope() as self._current:
-            async with self._lock:
+            await self._serve_exclusively(offer, stream)
+            while offer.snapshot.is_patch:
                 try:
-                    await self._serve(offer, stream)
-                finally:
-                    self._offered_at = trio.current_time()
+                    frame = await stream.receive()
+                except NodeUnreachableError:  # the owner has no further offer for now
+                    return
+                offer = read_offer(frame, stream.peer)
+                _check_accepted(self._store.record, offer, stream)
+                await self._serve_exclusively(offer, stream)
+
+    async def _serve_exclusively(self, offer: Offer, stream: ChunkStream) -> None:
+        async with self._lock:
+            try:
+                await self._serve(offer, stream)
+            finally:
+                self._offered_at = trio.current_time()
 
     async def _serve(self, offer: Offer, stream: ChunkStream) -> None:
         if not offer.increments or trio.current_time() >= self._checked_at + RECHECK_S:
@@ -238,15 +252,14 @@ class Receiver:
         self.journal = Journal((*pending, *added), is_synced=False)
         self._journal_grew.notify()
         try:
-            with store.pool.writing(), store.measuring_wear():
+            with store.pool.writing():
                 written_bytes = await on_disk(self._journal_file.append, added, is_first=not pending)
         except ConflictError:
             # The host's disk can be full while the pool's file has room, and then snapshots still confirm writes.
             self._append_failed_at = trio.current_time()
             return
         self.journal = self.journal._replace(is_synced=True)
-        if store.journal.parent != store.directory:
-            store.wear.add(written_bytes + SYNC_BYTES)
+        store.wear.add(written_bytes + SYNC_BYTES)
 
     async def _clear_journal(self) -> None:
         if not self.journal.pending(self._store.record):

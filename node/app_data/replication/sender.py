@@ -27,6 +27,7 @@ from node.core.stoppable_task import StoppableTask
 from node.core.wakeup import Wakeup
 from node.mesh.chunk_stream import ChunkStream
 from node.mesh.driver import Mesh
+from node.mesh.length_prefixed_stream import FrameStream
 from node.mesh.stream_purpose import Purpose
 from orca.clock_rng_ids import Clock
 from orca.errors import ConflictError, NodeUnreachableError, OrcaError
@@ -44,6 +45,8 @@ GIVE_WAY_S: Final = 1.0
 
 Responses wait only for the later one, and both share the link. The limit keeps the second standby from falling behind.
 """
+KEEP_STREAM_S: Final = 0.2
+"""How long a stream that has carried a patch stays open for the next offer."""
 COMPARISON_RETRY_S: Final = 60.0
 WHOLE_AFTER_FAILURES: Final = 3
 """After so many increments that a standby could not apply, it gets the whole snapshot."""
@@ -71,6 +74,9 @@ class Sender:
         self._rejections: dict[NodeId, int] = {}
         """How many increments in a row each standby could not apply."""
         self._being_read: set[SnapshotId] = set()
+        # Hundreds of rounds a second can afford to wake only the tasks that may have something to do.
+        self._round_may_be_due = Wakeup()
+        self._offer_may_be_due = Wakeup()
         self._increment_added = Wakeup()
         self._lanes_changed = Wakeup()
 
@@ -99,11 +105,22 @@ class Sender:
         self._tasks = {node: task for node, task in self._tasks.items() if node in group.standbys}
         self.shipping.adopt(group)
         self._lanes_changed.notify()
+        self._notify_all()
+
+    def take_ticket(self, *, may_journal: bool = False, may_use_lease: bool = False) -> int:
+        """Return a ticket of `shipping`, and have a round begin for it."""
+        ticket = self.shipping.take_ticket(trio.current_time(), may_journal=may_journal, may_use_lease=may_use_lease)
+        self._round_may_be_due.notify()
+        return ticket
+
+    def _notify_all(self) -> None:
+        self._round_may_be_due.notify()
+        self._offer_may_be_due.notify()
         self._progress.notify()
 
     async def wait_until(self, condition: Callable[[], bool]) -> None:
         """Wait for something that follows from `shipping`."""
-        self._progress.notify()
+        self._notify_all()
         while not condition():
             await self._progress.wait(self._progress.count)
 
@@ -155,7 +172,7 @@ class Sender:
 
     async def _take_snapshots(self) -> None:
         while True:
-            await self._sleep_until(self.shipping.next_round_at, self._progress)
+            await self._sleep_until(self.shipping.next_round_at, self._round_may_be_due)
             before = self._outcome()
             try:
                 await self._rounds.run_one()
@@ -167,7 +184,9 @@ class Sender:
             if self.shipping.next_milestone_at() < math.inf:
                 self._increment_added.notify()
             if self._outcome() != before:
-                self._progress.notify()
+                self._offer_may_be_due.notify()
+                if self.failure or not self.shipping.awaits_standby:
+                    self._progress.notify()
             if self.failure or self.has_nested_subvolumes:
                 await trio.sleep(RETRY_S)
 
@@ -180,7 +199,7 @@ class Sender:
         while True:
             await self._sleep_until(lambda _now: self.shipping.next_milestone_at(), self._increment_added)
             self.shipping.make_milestone()
-            self._progress.notify()
+            self._notify_all()
             with suppress(OrcaError):  # the next change of the record stores this one too
                 await self._store.flush()
 
@@ -190,33 +209,50 @@ class Sender:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._compare_regularly, node, lane)
             while True:
-                await self._sleep_until(lambda _now: self.shipping.next_offer_at(node), self._progress)
+                await self._wait_for_offer(node)
                 try:
-                    offer = self.shipping.begin_offer(node, self._store.record, trio.current_time())
-                    await self._offer(node, lane, offer)
+                    await self._make_offers(node, lane)
                 except OrcaError as error:
                     self.shipping.on_failure(node, error.message, trio.current_time())
-                self._progress.notify()
+                    self._notify_all()
 
-    async def _offer(self, node: NodeId, lane: Lane, offer: Offer) -> None:
-        """Offer a snapshot, and send its data if the standby lacks it. Raises OrcaError."""
-        with trio.move_on_after(RESPONSE_TIMEOUT_S) as first_response:
+    async def _wait_for_offer(self, node: NodeId) -> None:
+        await self._sleep_until(lambda _now: self.shipping.next_offer_at(node), self._offer_may_be_due)
+
+    async def _make_offers(self, node: NodeId, lane: Lane) -> None:
+        """Make the offer that is due, and after each patch also the next one if that comes soon. Raises OrcaError."""
+        offer = self.shipping.begin_offer(node, self._store.record, trio.current_time())
+        with trio.move_on_after(RESPONSE_TIMEOUT_S) as response:
             async with self._mesh.connect(node, Purpose.SNAPSHOT) as frames:
                 stream = ChunkStream(frames, node, STALL_TIMEOUT_S)
-                await stream.send(msgspec.msgpack.encode(offer))
-                inventory = read_inventory(await stream.receive(), node)
-                wants_data = self.shipping.on_inventory(node, inventory, trio.current_time())
-                if inventory.wrong_patch_in != self._store.record.wrong_patch_in:
-                    await self._store.update(lambda record: record.with_wrong_patch(inventory.wrong_patch_in))
-                if not wants_data:
-                    return
+                while True:
+                    wants_data = await self._offer(frames, node, offer)
+                    response.deadline = math.inf
+                    if wants_data and await self._wait_for_turn(offer.snapshot):
+                        await self._deliver(stream, lane, offer.snapshot)
+                    self._round_may_be_due.notify()
+                    self._progress.notify()
 
-                first_response.deadline = math.inf
-                is_free = await self._wait_for_turn(offer.snapshot)
-                if is_free:
-                    await self._deliver(stream, lane, offer.snapshot)
-                return
+                    if not offer.snapshot.is_patch or not await self._is_offer_due_soon(node):
+                        return
+                    offer = self.shipping.begin_offer(node, self._store.record, trio.current_time())
+                    response.deadline = trio.current_time() + RESPONSE_TIMEOUT_S
         raise NodeUnreachableError("it does not respond")
+
+    async def _is_offer_due_soon(self, node: NodeId) -> bool:
+        with trio.move_on_after(KEEP_STREAM_S):
+            await self._wait_for_offer(node)
+            return True
+        return False
+
+    async def _offer(self, frames: FrameStream, node: NodeId, offer: Offer) -> bool:
+        """Offer a snapshot, and return whether the standby waits for its data."""
+        await frames.send((msgspec.msgpack.encode(offer),))
+        inventory = read_inventory(await frames.receive(), node)
+        wants_data = self.shipping.on_inventory(node, inventory, trio.current_time())
+        if inventory.wrong_patch_in != self._store.record.wrong_patch_in:
+            await self._store.update(lambda record: record.with_wrong_patch(inventory.wrong_patch_in))
+        return wants_data
 
     async def _wait_for_turn(self, snapshot: SnapshotId) -> bool:
         """Return true once nothing reads `snapshot`, or false once there is a later one to offer instead."""
@@ -296,7 +332,7 @@ class Sender:
             with suppress(OrcaError):  # it is tried again
                 await self._compare(node, lane, replace(offer, is_comparison=True, data_at_ms=self._clock.wall()))
             lane.comparing = None
-            self._progress.notify()
+            self._notify_all()
 
     async def _compare(self, node: NodeId, lane: Lane, offer: Offer) -> None:
         """Send the digest of a snapshot to a standby, which compares it with its own."""

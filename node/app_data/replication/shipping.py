@@ -240,6 +240,11 @@ class Shipping:
         """Whether the latest round has ended with a patch."""
         return self.latest is not None and self.latest.snapshot.is_patch
 
+    @property
+    def awaits_standby(self) -> bool:
+        """Whether the latest round is a patch whose tickets only a standby's response can confirm."""
+        return self.latest is not None and self.has_patches and not self.is_confirmed(self.latest.tickets)
+
     def on_patches_equalled(self, closing: Increment | None, now: float) -> None:
         """Record that the round's snapshot has the very data of its patches, the last of which may be `closing`."""
         self.plan = self.plan._replace(equal_patches=(*self._increments.kept, *filter(None, [closing])))

@@ -13,6 +13,7 @@ from node.app_data.pool_members.member import CHANGE_TIMEOUT_S, Member
 from node.app_data.replication.patience import RecentDelays
 from node.app_data.replication.rounds import Rounds
 from node.app_data.replication.sender import Sender
+from node.core.wakeup import Wakeup
 from orca.errors import ConflictError
 from orca.model.failover import WriteHold
 from orca.model.restore import RestorePhase
@@ -67,6 +68,7 @@ class WaitingSender(Sender):
         self.shipping = shipping
         self._store = store
         self._progress = progress
+        self._round_may_be_due = self._offer_may_be_due = Wakeup()
         self._rounds = Rounds(store, shipping, clock=None, may_patch=None)
 
 
