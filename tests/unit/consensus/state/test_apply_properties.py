@@ -106,6 +106,7 @@ def run(commands: list[Command], state: ClusterState) -> tuple[list[Command], li
         before, fences = image(state), highest_fence(state)
         claims = {project: project_usage(state, project) for project in state.quotas}
         is_repeated = getattr(command, "request_id", None) in state.requests
+        expiring = state.project_copies.get(command.project) if isinstance(command, ExpirePreview) else None
         outcome = apply(state, LogIndex(index), command)
         state.check_invariants()
         if outcome.error:
@@ -115,7 +116,8 @@ def run(commands: list[Command], state: ClusterState) -> tuple[list[Command], li
             assert image(state) == before, "a refusal or a repetition changed something"
         if isinstance(command, GATED):
             check_quotas(state, claims)
-        is_audited = isinstance(command, Change | AdmitNode) and not is_repeated
+        has_removed_preview = expiring is not None and not expiring.is_expired and not outcome.error
+        is_audited = (isinstance(command, Change | AdmitNode) and not is_repeated) or has_removed_preview
         assert (LogIndex(index) in {**state.audit, **state.refusals}) == is_audited
         for lease in outcome.leases if not is_repeated else ():
             assert lease.epoch <= fences or lease.epoch == (state.epoch << 40) + index, "a number was given twice"
