@@ -109,7 +109,7 @@ class Shipping:
         self._asking_ticket = 1
         """The last ticket for which a lease is not enough."""
         self._has_changed = True
-        """Whether the last round took a snapshot."""
+        """Whether the last round made a patch or took a snapshot."""
         self._fastest: NodeId | None = None
         """The standby whose response last confirmed tickets."""
         self._began_at = -math.inf
