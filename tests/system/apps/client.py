@@ -56,8 +56,8 @@ class Client:
         self.acknowledged = []
         self._call(address, "apply_setting")
 
-    def measure(self, address):
-        return self._call(address, "measure")
+    def measure(self, address, *, is_held):
+        return self._call(address, "measure", is_held=is_held)
 
     def stored(self, address, keys):
         return set(self._call(address, "stored", keys=list(keys)))

@@ -4,24 +4,36 @@ import functools
 import importlib
 import itertools
 import json
+import math
 import secrets
 import sys
 import threading
 import time
 import traceback
 from concurrent.futures import ThreadPoolExecutor
+from typing import NamedTuple
 
 from tests.support.waiting import pause
 
 PATIENCE_S = 150
 RECONNECT_PAUSE_S = 0.5
 WRITE_PAUSE_S = 0.05
-MEASURE_S = 1.5
 BATCH_SIZE = 100
-BATCHES_MAX = 30
-"""A fast app would otherwise store so much that checking it takes longer than everything else."""
-CALLS_MAX = 2000
 PARALLEL_CLIENTS = 8
+
+
+class Limits(NamedTuple):
+    """A measurement ends after `seconds`, or earlier after so many single calls or batches."""
+
+    seconds: float
+    calls: float = math.inf
+    batches: float = math.inf
+
+
+BRIEF = Limits(1.5, calls=2000, batches=30)
+"""Without the counts, a fast app would store so much that checking it takes longer than everything else."""
+SUSTAINED = Limits(8)
+"""Held writes are slower while the standbys store a regular snapshot, so their figures must span several of those."""
 
 
 def new_keys():
@@ -69,18 +81,18 @@ def write_with_clients(connect, count):
     keep_writing(connect, printing)
 
 
-def calls_per_s(call, calls_max):
-    """Repeat `call` for `MEASURE_S`, and return its rate. The first call opens the connection, and does not count."""
+def calls_per_s(call, seconds, calls_max):
+    """Repeat `call` for `seconds`, and return its rate. The first call opens the connection, and does not count."""
     call()
     began = time.monotonic()
     calls = 0
-    while calls < calls_max and time.monotonic() - began < MEASURE_S:
+    while calls < calls_max and time.monotonic() - began < seconds:
         call()
         calls += 1
     return calls / (time.monotonic() - began)
 
 
-def measure_batches(probe):
+def measure_batches(probe, limits):
     """Return the records a second that the client's batching writes, and the last key."""
     keys = new_keys()
     batch = []
@@ -89,10 +101,10 @@ def measure_batches(probe):
         batch[:] = itertools.islice(keys, BATCH_SIZE)
         probe.write_batch(batch)
 
-    return BATCH_SIZE * calls_per_s(write_batch, BATCHES_MAX), batch[-1]
+    return BATCH_SIZE * calls_per_s(write_batch, limits.seconds, limits.batches), batch[-1]
 
 
-def measure_parallel_clients(connect):
+def measure_parallel_clients(connect, limits):
     """Return the records a second that several clients write together, and one of the last keys."""
 
     def run_client(_number):
@@ -104,14 +116,14 @@ def measure_parallel_clients(connect):
             written.append(next(keys))
             probe.write(written[-1])
 
-        return calls_per_s(write, CALLS_MAX), written[-1]
+        return calls_per_s(write, limits.seconds, limits.calls), written[-1]
 
     with ThreadPoolExecutor(PARALLEL_CLIENTS) as pool:
         rates, last_keys = zip(*pool.map(run_client, range(PARALLEL_CLIENTS)), strict=True)
     return sum(rates), last_keys[0]
 
 
-def measure(connect):
+def measure(connect, write_limits):
     """Return the records a second for reads, single writes and bulk writes. Any error ends the measurement."""
     probe = connect()
     keys = new_keys()
@@ -122,12 +134,12 @@ def measure(connect):
     def read():
         assert probe.read(first_key) is not None
 
-    reads = calls_per_s(read, CALLS_MAX)
-    single_writes = calls_per_s(lambda: probe.write(next(keys)), CALLS_MAX)
+    reads = calls_per_s(read, BRIEF.seconds, BRIEF.calls)
+    single_writes = calls_per_s(lambda: probe.write(next(keys)), write_limits.seconds, write_limits.calls)
     if probe.write_batch:
-        bulk_writes, last_key = measure_batches(probe)
+        bulk_writes, last_key = measure_batches(probe, write_limits)
     else:
-        bulk_writes, last_key = measure_parallel_clients(connect)
+        bulk_writes, last_key = measure_parallel_clients(connect, write_limits)
 
     # This also waits for an app that indexes in the background, which would slow the next app's measurement.
     # The app may have closed the first connection while that was idle.
@@ -148,7 +160,7 @@ def perform(request):
         case "write":
             return write_with_clients(connect, request["clients"])
         case "measure":
-            return measure(connect)
+            return measure(connect, SUSTAINED if request["is_held"] else BRIEF)
         case action:
             raise ValueError(action)
 

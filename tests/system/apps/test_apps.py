@@ -84,14 +84,14 @@ def test_apps_work_under_compose(cluster, group):
             reference.apply_setting()
 
     def measure(trial):
-        trial.result.per_s["compose"] = trial.reference.client.measure(trial.reference.address)
+        trial.result.per_s["compose"] = trial.reference.client.measure(trial.reference.address, is_held=False)
 
     try:
         group.run_step("Compose", start, group.trials)
         group.run_step("speed under Compose", measure, group.trials, is_concurrent=False)
     finally:
-        for trial in group.trials:
-            trial.reference.remove()
+        with ThreadPoolExecutor() as pool:
+            list(pool.map(lambda trial: trial.reference.remove(), group.trials))
 
 
 def test_apps_deploy_with_the_failover_line_alone(cluster, group):
@@ -246,7 +246,7 @@ def test_apps_serve_clients_at_full_speed_without_an_error(cluster, group):
     def measure(trial):
         # Under Compose too, the client talks to the host that runs the app.
         owner = wait_for_protection(trial.project)
-        trial.result.per_s["orca"] = trial.project.client.measure(trial.project.address(owner))
+        trial.result.per_s["orca"] = trial.project.client.measure(trial.project.address(owner), is_held=True)
 
     group.run_step("speed under Orca", measure, group.deployed, is_concurrent=False)
     group.neighbour.check()
