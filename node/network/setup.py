@@ -237,8 +237,8 @@ class Network:
 
             problem = self.discovery.problem or self._engine.network_problem or self._forwarding.failure
             networks = with_outsiders | self._forwarding.unheld_networks()
-            if (problem, networks) != (local_node.facts.redirect_problem, local_node.facts.unheld_networks):
-                local_node.update(redirect_problem=problem, unheld_networks=networks)
+            if (problem, networks) != (local_node.facts.hold_problem, local_node.facts.unheld_networks):
+                local_node.update(hold_problem=problem, unheld_networks=networks)
             await trio.sleep(REPORT_S)
 
     async def _networks_with_outsiders(self) -> dict[str, str]:

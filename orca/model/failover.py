@@ -71,6 +71,8 @@ class WriteHold(msgspec.Struct, frozen=True, kw_only=True):
     group: str
     epoch: int
     timeout_s: float
+    service: str = ""
+    """Whose output waits, if that is known. It serves only the report of waiting times."""
 
 
 class SnapshotId(msgspec.Struct, frozen=True, order=True, array_like=True, gc=False):

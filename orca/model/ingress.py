@@ -94,6 +94,7 @@ class IngressSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
     preview_header: str = ""
     unheld_ports: tuple[int, ...] = ()
     tunnel: bool | None = None
+    unheld_calls: tuple[str, ...] = ()
 
 
 _PRIVATE_SUFFIXES: Final = ("localhost", "local", "internal", "lan", "home.arpa", "invalid", "onion")

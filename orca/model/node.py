@@ -84,8 +84,8 @@ class NodeFacts(msgspec.Struct, frozen=True, kw_only=True):
     owner_uid: int | None = None
     owner_name: str = ""
     closed_ports: tuple[ClosedPort, ...] = ()
-    redirect_problem: str = ""
-    """Why it cannot send its containers' calls to the gate, which holds their replies."""
+    hold_problem: str = ""
+    """Why it cannot hold the packets that leave a project."""
     unheld_networks: dict[str, str] = {}
     """The same for single networks, by their cluster-wide identity."""
     failed_links: tuple[NodeId, ...] = ()

@@ -186,7 +186,7 @@ class Host:
             failed_links=self._links.failed,
             disk_problem="its disk is full" if self.machine.suffers("full_disk") else "",
             closed_ports=(GATE_FAILURE,) if self.machine.suffers("paused_gate") else (),
-            redirect_problem="its rules were replaced" if self.machine.suffers("old_firewall_rules") else "",
+            hold_problem="its rules were replaced" if self.machine.suffers("old_firewall_rules") else "",
         )
         if self.machine.node in witnesses(self.machine.state):
             facts = replace(facts, is_witness=True, accepts_work=False, runtimes=(), pool=None)

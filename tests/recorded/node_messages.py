@@ -56,7 +56,7 @@ def role_and_health_facts(facts):
         voters=("n-1", "n-2", "n-3"),
         unready={"shop": "it lacks an image"},
         closed_ports=(ClosedPort(port=6379, reason="INPUT admits too many clients", fix="add a rule"),),
-        redirect_problem="iptables has failed",
+        hold_problem="iptables has failed",
         unheld_networks={"shop_default": "it has no bridge"},
         failed_links=("n-2",),
         disk_problem="the disk is full",

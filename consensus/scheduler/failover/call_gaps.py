@@ -78,7 +78,7 @@ class CallGaps:
         state = self._state
         group = state.failover.get(spec.project)
         for node, facts in self._nodes.items():
-            reason = facts.redirect_problem or facts.unheld_networks.get(network)
+            reason = facts.hold_problem or facts.unheld_networks.get(network)
             if not reason:
                 continue
 

@@ -132,7 +132,7 @@ class Confirmations:
             while response == _PROGRESS:
                 await on_progress()
                 response = await frames.receive()
-        if _read_hold(response, owner) != hold:
+        if _read_hold(response, owner) != msgspec.structs.replace(hold, service=""):
             raise PeerProtocolError(f"{owner} has confirmed other writes than it was asked for")
 
     def _owner(self, hold: WriteHold) -> NodeId | None:

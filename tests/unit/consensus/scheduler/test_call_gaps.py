@@ -63,7 +63,7 @@ def test_way_in_that_is_not_held_is_an_exception(specs, words):
     assert words in exceptions(deployed(*specs))
 
 
-@pytest.mark.parametrize("report", [{"redirect_problem": "a fault"}, {"unheld_networks": {"proxy": "a fault"}}])
+@pytest.mark.parametrize("report", [{"hold_problem": "a fault"}, {"unheld_networks": {"proxy": "a fault"}}])
 def test_node_that_cannot_redirect_is_an_exception_if_the_project_may_run_there(report):
     world = deployed(on_network(WEB, name="proxy"), nodes="abcd")
     world.nodes = tuple(replace(node, **report) for node in world.nodes)
