@@ -175,6 +175,11 @@ class FailoverGroup(Record, frozen=True, kw_only=True):
         return self.has_standby_only_to_move and not (self.standbys or self.change)
 
     @property
+    def has_no_standby(self) -> bool:
+        """Whether no standby confirms writes, and none takes over before the owner has adopted a later version."""
+        return not self.synchronous and not self.is_protected
+
+    @property
     def hold(self) -> WriteHold | None:
         """What a request that begins now needs for its confirmation; None if responses are not held."""
         if not self.volumes or not self.holds_responses:

@@ -10,7 +10,7 @@ from orca.model.postgres import Priority
 from orca.model.units import WallMs
 
 HELD_METHODS: Final = ("POST", "PUT", "PATCH", "DELETE")
-"""The common modifying methods. A route that holds these also holds every other method that is not safe."""
+"""The common modifying methods. A route that lists these holds every other method too."""
 DEFAULT_SNAPSHOT_EVERY_S: Final = 2.0
 
 
@@ -73,6 +73,8 @@ class WriteHold(msgspec.Struct, frozen=True, kw_only=True):
     timeout_s: float
     service: str = ""
     """Whose output waits, if that is known. It serves only the report of waiting times."""
+    is_read: bool = False
+    """Whether it is the response to a read on a route, which does not wait while the group `has_no_standby`."""
 
 
 class SnapshotId(msgspec.Struct, frozen=True, order=True, array_like=True, gc=False):
@@ -182,6 +184,8 @@ class CopyReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     wrong_patch: str = ""
     is_wear_limited: bool = False
     distrusts_patches: bool = False
+    failing: tuple[NodeId, ...] = ()
+    """The standbys in `failures` that are not merely slow."""
 
 
 class PoolReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):

@@ -72,6 +72,7 @@ class Confirmations:
         """Serve the request of another node's ingress."""
         request = _read_request(await frames.receive(), peer)
         hold = WriteHold(project=request.project, group=request.group, epoch=request.epoch, timeout_s=request.timeout_s)
+        hold = msgspec.structs.replace(hold, is_read=request.is_read)
 
         async def on_progress() -> None:
             await frames.send((_PROGRESS,))
@@ -132,7 +133,8 @@ class Confirmations:
             while response == _PROGRESS:
                 await on_progress()
                 response = await frames.receive()
-        if _read_hold(response, owner) != msgspec.structs.replace(hold, service=""):
+        confirmed = _read_hold(response, owner)
+        if (confirmed.group, confirmed.epoch) != (hold.group, hold.epoch):
             raise PeerProtocolError(f"{owner} has confirmed other writes than it was asked for")
 
     def _owner(self, hold: WriteHold) -> NodeId | None:

@@ -12,7 +12,7 @@ A connection goes through these steps:
    the daemons if there is no tunnel.
 3. The last gate on the way holds the output (`holding`). It counts the bytes that wait in the replica's socket, asks
    its daemon for a confirmation, and then lets the kernel move exactly that many (`flow`, `connection`). While nothing
-   is written, the daemon's permit lets it check that itself (`local_confirmations`). A permit ends with its daemon, so
+   is written, the daemon's permit lets it check that itself (`replication.permits`). A permit ends with its daemon, so
    without one, no held output is released.
 
 The daemon derives the table from the cluster's state (`table_builder`), opens the listeners (`driver`), and gives them

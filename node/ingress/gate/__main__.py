@@ -13,9 +13,9 @@ from typing import Final, assert_never
 import trio
 
 from node.app_data.replication.permits.exact_check import ExactCheck
+from node.app_data.replication.permits.local_confirmations import LocalConfirmations
 from node.ingress.gate.daemon_requests import DaemonRequests
 from node.ingress.gate.dialing import Path
-from node.ingress.gate.local_confirmations import LocalConfirmations
 from node.ingress.gate.messages import (
     Adopt,
     Applied,

@@ -6,10 +6,10 @@ from typing import Final, NamedTuple
 
 import trio
 
-from node.ingress.gate.confirmation_queue import ConfirmationQueue
 from node.ingress.gate.flow import Endpoint, Flow, Plumbing
 from node.ingress.gate.holding import HeldOutput, Holding, PacedInput
 from node.ingress.gate.receive_buffers import ReceiveBuffers
+from node.proxy.holding.confirmation_queue import ConfirmationQueue
 from node.proxy.transport.epoll_reactor import BROKEN, READABLE, WRITABLE
 from orca.backoff import Backoff
 

@@ -10,9 +10,9 @@ from typing import Final, NamedTuple
 
 import trio
 
-from node.ingress.gate.confirmation_queue import BULK_INTERVAL_S, ConfirmationQueue, OnOutcome
 from node.ingress.gate.flow import Endpoint, Flow, Plumbing
 from node.ingress.gate.receive_buffers import ReceiveBuffers
+from node.proxy.holding.confirmation_queue import BULK_INTERVAL_S, ConfirmationQueue, OnOutcome
 from node.proxy.upload_window import PAUSE_MAX_S, UploadWindow
 
 CONFIRMATIONS_MAX: Final = 3

@@ -11,21 +11,21 @@ import structlog
 import trio
 from msgspec.structs import replace
 
+from node.app_data.replication.permits.local_confirmations import LocalConfirmations
 from node.core.client_address import plain_address
 from node.core.wakeup import Wakeup
-from node.ingress.gate.confirmation_queue import ConfirmationQueue, Confirmers
 from node.ingress.gate.connection import Connection, Shared
 from node.ingress.gate.daemon_requests import DaemonRequests
 from node.ingress.gate.dialing import Dialer, Path
 from node.ingress.gate.flow import Plumbing, reset_on_close
 from node.ingress.gate.links import ACCEPTED, read_request
-from node.ingress.gate.local_confirmations import LocalConfirmations
 from node.ingress.gate.messages import FOR_CALLS, FOR_GATES, FOR_HOST, Destination, Entrance, Load, Table
-from node.ingress.gate.next_batch import NextBatch
 from node.ingress.gate.occupancy import Occupancy
 from node.ingress.gate.receive_buffers import ReceiveBuffers
 from node.network.client_addresses import original_destination
+from node.proxy.holding.confirmation_queue import ConfirmationQueue, Confirmers
 from node.proxy.transport.epoll_reactor import Reactor
+from node.proxy.transport.next_batch import NextBatch
 from orca.model.failover import WriteHold
 
 _log = structlog.get_logger("orca.gate")

@@ -11,12 +11,12 @@ from node.app_data.pool_members.member import Member
 from node.app_data.replication.lease import LEASE_S
 from node.app_data.replication.permits import grants, usage
 from node.app_data.replication.permits.grants import Grants
+from node.app_data.replication.permits.local_confirmations import LocalConfirmations
 from node.app_data.replication.permits.usage import RENEW_AGAIN_S, RENEW_BEFORE_S
 from node.app_data.replication.rounds import LeasedData
 from node.app_data.replication.shipping import RENEW_AFTER_S
 from node.cluster.replication.raft_event_dispatch import StateChanges
 from node.core.wakeup import Wakeup
-from node.ingress.gate.local_confirmations import LocalConfirmations
 from tests.unit.consensus.failover.groups import EPOCH, group
 from tests.unit.node.app_data.replication.test_lease import state_with
 from tests.unit.node.app_data.replication.test_patience import HOLD

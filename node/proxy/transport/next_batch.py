@@ -7,7 +7,7 @@ from node.proxy.transport.epoll_reactor import Reactor
 
 
 class NextBatch:
-    """Lasts as long as the process. During a batch, it costs one system call and no pass of trio's scheduler."""
+    """During a batch, it costs one system call and no pass of trio's scheduler."""
 
     def __init__(self, reactor: Reactor) -> None:
         self._reactor = reactor
@@ -21,6 +21,10 @@ class NextBatch:
         if not self._actions:
             os.eventfd_write(self._descriptor, 1)
         self._actions.append(action)
+
+    def close(self) -> None:
+        """Close the descriptor, once the reactor has stopped."""
+        os.close(self._descriptor)
 
     def _on_event(self, _mask: int) -> None:
         actions = self._actions

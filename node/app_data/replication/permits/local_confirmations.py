@@ -1,4 +1,4 @@
-"""Confirm output in the gate itself while nothing was written. `replication.permits` says why that is safe."""
+"""Confirm output in the gate or in a proxy worker while nothing was written. The package says why that is safe."""
 
 import socket
 from typing import NamedTuple
@@ -15,7 +15,7 @@ class _HeldPermit(NamedTuple):
 
 
 class LocalConfirmations:
-    """The permits that the daemon has given to this gate."""
+    """The permits that the daemon has given to this process."""
 
     def __init__(self, has_changed: HasChanged, renew: Renew) -> None:
         self._has_changed = has_changed

@@ -1,0 +1,1 @@
+"""Decide which responses wait for a standby, and get their confirmations."""
