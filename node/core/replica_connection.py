@@ -1,6 +1,7 @@
 """The daemon's own connections to replicas.
 
 They carry a mark, so that they reach only the replica even if its address is stale, and are not taken for a client's.
+Their packets are not held, so whoever passes their output on to a client must hold that.
 """
 
 import socket
@@ -8,7 +9,7 @@ from contextlib import suppress
 
 import trio
 
-from node.core.packet_mark import FOR_REPLICA
+from node.core.packet_mark import FOR_REPLICA, OWN_TRAFFIC_CLASS
 
 
 def replica_socket(family: int) -> socket.socket:
@@ -16,6 +17,7 @@ def replica_socket(family: int) -> socket.socket:
     created = socket.socket(family, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
     with suppress(OSError):  # a node without root has no rules either
         created.setsockopt(socket.SOL_SOCKET, socket.SO_MARK, FOR_REPLICA)
+        created.setsockopt(socket.SOL_IP, socket.IP_TOS, OWN_TRAFFIC_CLASS)
     return created
 
 

@@ -12,7 +12,6 @@ from node.network.host_commands import run_command, succeeds
 SYSCTLS: Final = Path("/proc/sys/net/bridge")
 """Exists while the module br_netfilter is loaded."""
 IPV6_ADDRESSES: Final = Path("/proc/net/if_inet6")
-_GLOBAL_SCOPE: Final = "00"
 _FAMILIES: Final = ("iptables", "ip6tables", "arptables")
 
 
@@ -22,7 +21,6 @@ class Bridges:
     def __init__(self) -> None:
         self.unfiltered: frozenset[str] = frozenset()
         self._filtered: set[str] = set()
-        self._has_tried_module = False
 
     async def prepare(self, changed: Set[str], used: Set[str]) -> None:
         """Configure the bridges that have `changed` ports. Raises RuntimeUnavailableError."""
@@ -30,35 +28,49 @@ class Bridges:
         self._filtered &= used
         if changed:
             await _enable_hairpin(changed)
-            unfiltered |= {one for one in changed - self._filtered if not await self._filter(one)}
+            unfiltered |= {one for one in changed - self._filtered if not await _filter(one)}
             self._filtered |= changed - unfiltered
         self.unfiltered = frozenset(unfiltered)
 
-    def bypass_reason(self, bridge: str) -> str:
-        """Return why calls on the network of `bridge` can get past iptables; empty if they cannot."""
-        try:
-            socket.if_nametoindex(bridge)
-        except OSError:
-            return "the network is not a bridge, or has a custom bridge name"
-        if bridge in self.unfiltered:
-            return "the kernel module br_netfilter is not loaded"
 
-        with contextlib.suppress(FileNotFoundError):  # the kernel has no IPv6
-            for line in IPV6_ADDRESSES.read_text().splitlines():
-                *_, scope, _, interface = line.split()
-                if interface == bridge and scope == _GLOBAL_SCOPE:
-                    return "the network has IPv6"
-        return ""
+class HeldBridges:
+    """The bridges whose packets must pass the host's rules, even on their way to another port of the same bridge."""
 
-    async def _filter(self, bridge: str) -> bool:
-        """Pass a bridge's packets through iptables, which translates responses back without hiding the client."""
-        if not (SYSCTLS.exists() or self._has_tried_module):
-            self._has_tried_module = True
-            await _load_module()
-        if not SYSCTLS.exists():
-            return False
-        is_set = await succeeds(["ip", "link", "set", bridge, "type", "bridge", "nf_call_iptables", "1"])
-        return is_set or (SYSCTLS / "bridge-nf-call-iptables").read_text().strip() == "1"
+    def __init__(self) -> None:
+        self._reasons: dict[str, str] = {}
+
+    async def prepare(self, bridges: Set[str]) -> dict[str, str]:
+        """Configure the new ones among `bridges`. Return those that can get past the rules, with the reason."""
+        self._reasons = {bridge: reason for bridge, reason in self._reasons.items() if bridge in bridges}
+        for bridge in bridges - self._reasons.keys():
+            self._reasons[bridge] = await _bypass_reason(bridge)
+        return {bridge: reason for bridge, reason in self._reasons.items() if reason}
+
+
+def has_ipv6() -> bool:
+    """Return whether the kernel has IPv6."""
+    return IPV6_ADDRESSES.exists()
+
+
+async def _bypass_reason(bridge: str) -> str:
+    try:
+        socket.if_nametoindex(bridge)
+    except OSError:
+        return "the network is not a bridge, or has a custom bridge name"
+    if not await _filter(bridge):
+        return "the kernel module br_netfilter is not loaded"
+    await succeeds(["ip", "link", "set", bridge, "type", "bridge", "nf_call_ip6tables", "1"])
+    return ""
+
+
+async def _filter(bridge: str) -> bool:
+    """Pass a bridge's packets through iptables, which translates responses back without hiding the client."""
+    if not SYSCTLS.exists():
+        await _load_module()
+    if not SYSCTLS.exists():
+        return False
+    is_set = await succeeds(["ip", "link", "set", bridge, "type", "bridge", "nf_call_iptables", "1"])
+    return is_set or (SYSCTLS / "bridge-nf-call-iptables").read_text().strip() == "1"
 
 
 async def _load_module() -> None:

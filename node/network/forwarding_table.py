@@ -6,7 +6,7 @@ import msgspec
 
 from node.network.service_addresses import Reservation
 from node.runtime.network_attachment_types import Attachment
-from orca.model.ids import AllocationId, ServiceId
+from orca.model.ids import AllocationId
 from orca.model.units import WallMs
 
 
@@ -49,19 +49,6 @@ class ServiceRoute(msgspec.Struct, frozen=True, kw_only=True):
     sole_server: tuple[str, ...] = ()
 
 
-class HeldService(msgspec.Struct, frozen=True, kw_only=True):
-    """TCP from `bridges` to the `address` of a service, or to those of its `replicas`, goes to the gate.
-
-    The `insiders` are the addresses of the project's own containers on this host, whose calls stay in the kernel.
-    """
-
-    service: ServiceId
-    address: str
-    replicas: dict[str, AllocationId] = {}
-    bridges: tuple[str, ...] = ()
-    insiders: dict[str, AllocationId] = {}
-
-
 class AddressMapping(msgspec.Struct, frozen=True):
     """The `cluster` address of a container whose `own` address is outside the node's subnets."""
 
@@ -91,12 +78,6 @@ class Table(msgspec.Struct, frozen=True, kw_only=True):
     mappings: tuple[AddressMapping, ...] = ()
     reusable: tuple[Attachment, ...] = ()
     sealed: frozenset[str] = frozenset()
-    held: tuple[HeldService, ...] = ()
-
-    @property
-    def held_bridges(self) -> frozenset[str]:
-        """The bridges from which some calls go to the gate."""
-        return frozenset(bridge for service in self.held for bridge in service.bridges)
 
     @property
     def local_backends(self) -> frozenset[Attachment]:

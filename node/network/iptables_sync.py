@@ -1,7 +1,7 @@
 """Keep the kernel's forwarding rules in sync with the replicas of the cluster."""
 
 import contextlib
-from collections.abc import Awaitable, Callable, Iterable, Iterator
+from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Final
 
@@ -15,7 +15,7 @@ from node.network.cached_address_redirects import redirect
 from node.network.connection_reset import reset_connections
 from node.network.conntrack import Flow, delete_flows, list_flows
 from node.network.container_lookup_interface import LocalContainers
-from node.network.forwarding_table import Container, HeldService, Table
+from node.network.forwarding_table import Container, Table
 from node.network.iptables.commands import Kernel
 from node.network.replica_addresses import routed_address
 from node.network.service_directory import Attachments, Directory
@@ -36,7 +36,7 @@ PAUSE_S_MAX: Final = 0.3
 BUSY_SHARE_MAX: Final = 0.2
 """The share of the time that may go into recomputing the table during a large deploy."""
 VERIFY_S: Final = 4.0
-"""Interval between checks that a firewall reload has not changed the rules. Until one, calls can pass the gate."""
+"""Interval between checks that a firewall reload has not changed the rules."""
 RETRY_S: Final = 2.0
 DRAIN_POLL_S: Final = 0.2
 
@@ -78,21 +78,11 @@ class Forwarding:
         self._is_installed = False
         self._table_s = 0.0
         self.addresses_changed = Hook[[]]()
-        self.held_changed = Hook[[tuple[HeldService, ...]]]()
-        """Called before the rules send other calls to the gate."""
 
     @property
     def failure(self) -> str:
         """The reason why the rules cannot be written; empty if the last attempt succeeded."""
         return self._failure
-
-    def unheld_networks(self) -> dict[str, str]:
-        """Return the networks on which calls that should be held can get past the rules, each with the reason."""
-        held = (self._published or Table()).held_bridges
-        reasons = {bridge: reason for bridge in held if (reason := self._kernel.bridges.bypass_reason(bridge))}
-        if not reasons:
-            return {}
-        return {network: reasons[bridge] for bridge, network in self.bridges().items() if bridge in reasons}
 
     def cluster_address(self, allocation: AllocationId) -> str:
         """Return the address at which other hosts reach a running container; empty until the rules let them."""
@@ -121,12 +111,11 @@ class Forwarding:
             if not (self._is_installed and await self._update()):
                 reason = self._failure or "that takes root and iptables"
                 raise RuntimeUnavailableError(f"cannot keep a preview from connecting to its host: {reason}")
-        has_held_calls = self._directory.has_held_calls(project)
-        if not (self._is_installed and (self._tunnels.reachable or has_held_calls)):
+        if not (self._is_installed and self._tunnels.reachable):
             return
         with trio.move_on_after(ADOPTION_S):
             await self._is_adopted.wait()
-        if has_held_calls or self._published is None or not self.bridges().keys() <= self._published.bridges:
+        if self._published is None or not self.bridges().keys() <= self._published.bridges:
             await self._update()
 
     async def install(self, relay_port: int) -> None:
@@ -238,10 +227,7 @@ class Forwarding:
         previous, self._written = self._written, None
         before = previous or Table()
         changed = {one.bridge for one in table.local_backends - before.local_backends}
-        changed |= table.held_bridges - before.held_bridges
-        await self._kernel.bridges.prepare(changed, {one.bridge for one in table.local_backends} | table.held_bridges)
-        if previous is None or table.held != before.held:
-            self.held_changed(table.held)
+        await self._kernel.bridges.prepare(changed, {one.bridge for one in table.local_backends})
         for container in table.isolated:
             if container not in before.isolated:
                 await self._kernel.add_route(container.attachments[0].namespace)
@@ -251,9 +237,6 @@ class Forwarding:
         await self._kernel.forward(table if self._can_cross_bridges else replace(table, multihomed=()))
         if table.subnets and (table.bridges - before.bridges or not before.subnets):
             await self._kernel.precede_docker()
-        # If the rules were lost, `before` is empty, and any call may have gone past the gate.
-        if self._published is not None and table.held != before.held:
-            await self._reset_unheld_calls(before, table)
         self._published = table
         if (table.subnets, table.mappings) != (before.subnets, before.mappings):
             self.addresses_changed()
@@ -261,14 +244,6 @@ class Forwarding:
         if lacked_rules or before.backends - table.backends or table.sole_servers.items() - before.sole_servers.items():
             await self._move_flows(table, lacked_rules=lacked_rules)
         self._written = table
-
-    async def _reset_unheld_calls(self, before: Table, table: Table) -> None:
-        """The rules already stop these calls, but their reset is not translated back, so the caller would hang."""
-        node = str(self._directory.node_address)
-        with contextlib.suppress(OSError):  # `_move_flows` has reported it
-            direct = [flow for flow in await self._flows() if flow.is_open and flow.backend != node]
-            if unheld := list(newly_held(direct, before, table)):
-                await trio.to_thread.run_sync(reset_connections, unheld)
 
     async def _move_flows(self, table: Table, *, lacked_rules: bool) -> None:
         """Reset stale flows; a UDP socket that keeps sending would otherwise stay with a removed replica."""
@@ -290,16 +265,3 @@ class Forwarding:
 
     async def _flows(self) -> list[Flow]:
         return await trio.to_thread.run_sync(list_flows, [self._directory.range])
-
-
-def newly_held(flows: Iterable[Flow], before: Table, table: Table) -> Iterator[Flow]:
-    """Yield the flows to a service's address that the kernel could carry `before`, and that `table` holds."""
-    earlier = {service.address: service for service in before.held}
-    present = {service.address: service for service in table.held}
-    for flow in flows:
-        service = present.get(str(flow.service))
-        if service is None or str(flow.client) in service.insiders:
-            continue
-        former = earlier.get(service.address)
-        if former is None or former.bridges != service.bridges or str(flow.client) in former.insiders:
-            yield flow

@@ -4,6 +4,8 @@ from collections.abc import Callable, Mapping, Sequence, Set
 from ipaddress import IPv4Address
 from typing import Final
 
+from msgspec.structs import replace
+
 from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.preview_queries import is_withheld
 from consensus.state.replicated_data.lookup import group_of_service
@@ -19,8 +21,8 @@ from node.network.backend_selection import (
     replica_weights,
     taking_traffic,
 )
-from node.network.forwarding_table import Container, HeldService, Inherited, RemoteContainer, ServiceRoute, Table
-from node.network.held_calls import held_service, local_addresses, networks_with_held_calls
+from node.network.forwarding_table import Container, Inherited, RemoteContainer, ServiceRoute, Table
+from node.network.packet_hold.policy import holds_replies, project_hold
 from node.network.replica_addresses import LocalAddresses, RemoteAddresses, is_reusable
 from node.network.service_addresses import (
     AddressBook,
@@ -32,9 +34,9 @@ from orca.clock_rng_ids import Rng
 from orca.model.allocation import Allocation, Phase
 from orca.model.connectivity import is_isolated, network_id
 from orca.model.failover import WriteHold
-from orca.model.held_calls import is_client_of
 from orca.model.ids import AllocationId, NodeId, ProjectName, ServiceId
 from orca.model.preview import Allowance
+from orca.model.replication import replicates_itself
 from orca.model.spec import RuntimeKind, ServiceSpec
 from orca.model.storage import needs_exclusive_data
 from orca.model.units import WallMs
@@ -188,42 +190,25 @@ class Directory:
             mappings=() if node is None else self._local.assign(state, node, running.values()),
             reusable=tuple(reusable),
             sealed=self._sealed_bridges(containers, bridges) if state.project_copies else frozenset(),
-            held=self._held_services(running, by_network),
         )
 
-    def _held_services(
-        self, running: Mapping[AllocationId, Container], by_network: Mapping[str, list[str]]
-    ) -> tuple[HeldService, ...]:
+    def cluster_addresses(self, service: ServiceId) -> list[str]:
+        """Return the virtual address of a service, and the known addresses of its replicas on other nodes."""
         state = self._state()
-        called = networks_with_held_calls(state)
-        local = local_addresses(state, self.own, running, self._leases.leases) if called else {}
-
-        held = []
-        for service, networks in sorted(called.items()):
-            record = state.services[service]
-            bridges = tuple(sorted(bridge for network in networks for bridge in by_network.get(network, ())))
-            if bridges:
-                address = str(self.address_of(record))
-                held.append(held_service(state, record, address, bridges, local, self.remote_address))
-        return tuple(held)
-
-    def has_held_calls(self, project: ProjectName) -> bool:
-        """Return whether a local replica of `project` is on a network where calls go through the gate."""
-        held = frozenset[str]().union(*networks_with_held_calls(self._state()).values())
-        specs = [spec for spec in self.local_specs() if spec.project == project] if held else []
-        return any(network_id(spec, network) in held for spec in specs for network in spec.networks)
+        remote = (one.id for one in state.allocation_table.of_service(service).values() if one.node != self.own)
+        return [str(self.address_of(state.services[service])), *filter(None, map(self.remote_address, remote))]
 
     def hold_of_call(self, caller: AllocationId | None, service: ServiceId) -> WriteHold | None:
         """Return the ownership that must confirm the replies of `service` to `caller`; None if they are not held."""
         state = self._state()
         record = state.services.get(service)
-        if record is None or not (record.spec.holds_calls and record.spec.fails_over):
+        if record is None or not holds_replies(record.spec) or replicates_itself(record.spec):
             return None
         calling = self.spec_of(caller)
-        if calling is not None and not is_client_of(calling, record.spec.project):
+        if calling is not None and calling.project == record.spec.project:
             return None
-        group = state.failover.get(record.spec.project)
-        return None if group is None else group.hold
+        hold = project_hold(state, record.spec.project)
+        return None if hold is None else replace(hold, service=service)
 
     def is_sealed(self, project: ProjectName) -> bool:
         """Return whether `project` is a preview that makes no outgoing connections."""

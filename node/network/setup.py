@@ -22,11 +22,10 @@ from node.network.dns.daemon_and_standby_lifecycle import DnsService
 from node.network.dns.snapshot_builder import SnapshotBuilder
 from node.network.engine_firewall import EngineFirewall
 from node.network.firewall.host_rules import read_filter
-from node.network.forwarding_table import HeldService
 from node.network.guest_access import GuestAccess
-from node.network.held_calls import networks_with_unheld_outsiders
 from node.network.iptables.commands import Kernel
 from node.network.iptables_sync import Forwarding
+from node.network.packet_hold.driver import PacketHold
 from node.network.port_restrictions import PortRestrictions
 from node.network.service_directory import Directory
 from node.network.stale_routes import StaleRoutes
@@ -50,8 +49,6 @@ if TYPE_CHECKING:
 
 POLL_S: Final = 0.1
 REPORT_S: Final = 2.0
-OUTSIDERS_S: Final = 6.0
-"""The time between two listings of the containers, on a node with a project that fails over."""
 WITHDRAW_S: Final = 20.0
 """Longer than the rules of the previous daemon may stay."""
 _NFTABLES: Final = NetworkLimit(
@@ -110,8 +107,6 @@ class Network:
         self._forwarding: Forwarding | None = None
         self.addresses_changed = Hook[[]]()
         """Called when running replicas may have got a cluster address."""
-        self.held_changed = Hook[[tuple[HeldService, ...]]]()
-        """Called with the services that this host's containers call through the gate."""
         self._directory = Directory(
             node, context.config.port_offset, state, context.observed, context.rng(), self.addresses.leases
         )
@@ -124,13 +119,15 @@ class Network:
         self.guests = GuestAccess(self._directory, names, self._relay, egress)
         self.auth_services = AuthServices(state, self._relay, egress)
         self.egress = egress
+        self.packet_hold = None if docker is None else self._make_packet_hold(docker)
+        """The gate runs it, because they share its sockets."""
 
     def feature(self) -> Feature:
         """Return the mesh handlers and tasks."""
         docker_tasks: dict[str, Callable[[], Awaitable[None]]] = {
             "Docker's firewall rules": self._engine_firewall.run,
             "routing rules": partial(self._client_addresses.keep_rules, lambda: True),
-            "unheld calls": self._report_unheld_calls,
+            "unheld packets": self._report_unheld_packets,
         }
         return Feature(
             mesh_handlers={Purpose.STALE_ROUTES: self._stale.serve, Purpose.FIREWALL: self.port_restrictions.rpc.serve},
@@ -143,6 +140,8 @@ class Network:
     async def uninstall(self) -> None:
         """Remove the tunnel and all rules from this host, once the node has left and its tasks have stopped."""
         await self.tunnels.remove()
+        if self.packet_hold is not None:
+            await self.packet_hold.uninstall()
         if self._kernel is not None and not self._kernel.unsupported_reason():
             await self._kernel.uninstall()
             await self._client_addresses.uninstall()
@@ -180,6 +179,11 @@ class Network:
         """Return once a container on the networks that exist now can reach other hosts."""
         if self._forwarding is not None:
             await self._forwarding.prepare_start(project)
+
+    async def prepare_run(self) -> None:
+        """Return once the output of a container that starts now is held, if it must be. Raises OrcaError."""
+        if self.packet_hold is not None:
+            await self.packet_hold.prepare_run()
 
     async def apply_routes(self) -> None:
         """Return once the proxy and the kernel follow the current state. Raises RuntimeUnavailableError."""
@@ -222,31 +226,16 @@ class Network:
             faults.append(NetworkLimit(problem=f"Orca cannot write its firewall rules: {failure}", fix=_IPTABLES_FIX))
         return faults
 
-    async def _report_unheld_calls(self) -> None:
+    async def _report_unheld_packets(self) -> None:
         """Keep this node's facts up to date, from which every node derives the protection of a project."""
-        assert self.discovery is not None, "only called on a node with Docker"
-        assert self._forwarding is not None, "it is made with the discovery"
+        assert self.packet_hold is not None, "only called on a node with Docker"
         local_node = self._cluster.local_node
-        with_outsiders: dict[str, str] = {}
-        list_at = 0.0
         while True:
-            if trio.current_time() >= list_at:
-                list_at = trio.current_time() + OUTSIDERS_S
-                with suppress(RuntimeUnavailableError):  # the last listing stands
-                    with_outsiders = await self._networks_with_outsiders()
-
-            problem = self.discovery.problem or self._engine.network_problem or self._forwarding.failure
-            networks = with_outsiders | self._forwarding.unheld_networks()
+            problem = self._engine.network_problem or self.packet_hold.problem
+            networks = self.packet_hold.unheld_networks
             if (problem, networks) != (local_node.facts.hold_problem, local_node.facts.unheld_networks):
                 local_node.update(hold_problem=problem, unheld_networks=networks)
             await trio.sleep(REPORT_S)
-
-    async def _networks_with_outsiders(self) -> dict[str, str]:
-        assert self._docker is not None, "only called on a node with Docker"
-        networks = self._docker.neighbours.bridges(spec for spec in self._directory.local_specs() if spec.fails_over)
-        if not networks:
-            return {}
-        return networks_with_unheld_outsiders(self._cluster.replica.state, await self._docker.outsiders(), networks)
 
     def _firewall_users(self) -> tuple[frozenset[str], frozenset[str]] | None:
         if self._docker is None or self._forwarding is None or self.discovery is None or not self.discovery.is_serving:
@@ -297,7 +286,6 @@ class Network:
             uses_nftables=self._uses_nftables,
         )
         forwarding.addresses_changed.subscribe(self.addresses_changed)
-        forwarding.held_changed.subscribe(self.held_changed)
         self._forwarding = forwarding
         snapshots = SnapshotBuilder(node, lambda: replica.state, context.observed, directory, containers)
         dns = DnsService(str(directory.node_address), context.data_path, snapshots, context.observed)
@@ -305,6 +293,18 @@ class Network:
         docker.name_by(discovery)
         docker.join_network(self)
         return discovery
+
+    def _make_packet_hold(self, docker: "DockerRuntime") -> PacketHold:
+        return PacketHold(
+            self._directory,
+            lambda: self._cluster.replica.state,
+            self._context.observed,
+            docker.neighbours,
+            self.addresses.leases,
+            tunnel=self.tunnels.interface,
+            list_containers=partial(docker.running_containers, self._context.identity.node),
+            resolve=self.guests.resolve,
+        )
 
     def _relay_full(self, service: ServiceId) -> None:
         message = f"the relay rejected a connection to {display_name(service)}, which has used up its share"

@@ -2,6 +2,8 @@
 
 import msgspec
 
+from orca.model.ids import AllocationId, ProjectName
+
 
 class Attachment(msgspec.Struct, frozen=True, kw_only=True):
     """`bridge` is an interface of the host. `namespace` is the container's network namespace file, new for each run.
@@ -15,12 +17,12 @@ class Attachment(msgspec.Struct, frozen=True, kw_only=True):
     is_static: bool = False
 
 
-class Outsider(msgspec.Struct, frozen=True, kw_only=True):
-    """A running container that Orca does not manage, on `bridges`. If it `is_inside` a replica, it has its address."""
+class Neighbour(msgspec.Struct, frozen=True, kw_only=True):
+    """A running container, with the bridge of each of its `addresses`. It may be a replica of this node."""
 
-    name: str
-    bridges: tuple[str, ...]
-    is_inside: bool = False
+    addresses: dict[str, str]
+    allocation: AllocationId | None = None
+    project: ProjectName | None = None
 
 
 class PublishedPort(msgspec.Struct, frozen=True, kw_only=True):

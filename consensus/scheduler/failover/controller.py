@@ -293,11 +293,26 @@ def _stops(
     state = situation.state
     closing = after.closed_ids - (frozenset() if before is None else before.closed_ids)
     doomed = list(_unfinished(situation, after.owner, closing))
-    if before is not None and before.owner != after.owner and not before.is_switching_over:
-        # These may have connections to the former owner, and nothing that they write there must be confirmed.
-        clients = (spec for spec in project.specs if spec.fails_over and not replicates_itself(spec))
-        doomed += (one for spec in clients for one in state.allocations_of(spec.id) if _is_unfinished(situation, one))
+    if before is not None and before.epoch != after.epoch and not before.is_switching_over:
+        doomed += _outdated_replicas(situation, project, before, after)
     yield from (one.id for one in doomed if not state.spec_of(one).is_job)
+
+
+def _outdated_replicas(
+    situation: SchedulingContext, project: FailoverProject, before: FailoverGroup, after: FailoverGroup
+) -> Iterator[Allocation]:
+    """Yield the replicas that may know of writes that a new ownership lacks, and so must not announce anything.
+
+    They may also have connections to the former owner, and nothing that they write there must be confirmed.
+    """
+    if not (before.holds_responses and before.mount):
+        return
+    for spec in project.specs:
+        replicas = () if replicates_itself(spec) else situation.state.allocations_of(spec.id)
+        for replica in replicas:
+            has_booted = replica.node == before.owner == after.owner
+            if _is_unfinished(situation, replica) and not has_booted:
+                yield replica
 
 
 def _forgets(situation: SchedulingContext, before: FailoverGroup, after: FailoverGroup) -> Iterator[AllocationId]:

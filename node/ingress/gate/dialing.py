@@ -29,7 +29,6 @@ DETOURS_MAX: Final = 800
 """For one replica. The daemons carry 960 connections between two nodes, and the routes need some of them."""
 DETOUR_S: Final = 10.0
 """How long the daemons' way is tried first, after it has worked where a link did not."""
-_THIS_HOST: Final = "127.0.0.1"
 
 
 class Path(NamedTuple):
@@ -116,8 +115,7 @@ class Dialer:
             if replica.hosts:
                 # The loopback address of a WebAssembly replica also has the ports of the host itself.
                 port = replica.ports.get(destination.port, 0) if replica.ports else destination.port
-                source = _THIS_HOST if destination.is_call else client
-                return bare_socket(await self.addresses.connect(source, _host_for(client, replica.hosts), port)), path
+                return bare_socket(await self.addresses.connect(client, _host_for(client, replica.hosts), port)), path
         raise ConnectionRefusedError(f"cannot connect to replica {replica.allocation}")
 
     async def _reach_remote(self, node: NodeId, path: Path, client: str) -> tuple[socket.socket, Path]:
@@ -135,7 +133,7 @@ class Dialer:
 
         if self._occupancy.connections_to(path.destination.allocation) + self._daemon.open_dials >= DETOURS_MAX:
             raise ConnectionRefusedError(f"the daemons carry no more connections to {node}")
-        connected = await self._daemon.dial(node, path.destination, _THIS_HOST if path.destination.is_call else client)
+        connected = await self._daemon.dial(node, path.destination, client)
         if tries_link:
             self._detour_until[node] = trio.current_time() + DETOUR_S
         return connected, path

@@ -15,10 +15,10 @@ from node.feature import NodeContext
 from node.ingress.gate.links import LinkRequest, open_link
 from node.ingress.gate.listeners import HOSTS, Listeners
 from node.ingress.gate.messages import (
-    FOR_CALLS,
     FOR_CLIENTS,
     FOR_GATES,
     FOR_HOST,
+    FOR_PACKETS,
     Adopt,
     Destination,
     Dial,
@@ -30,11 +30,11 @@ from node.ingress.gate.messages import (
 )
 from node.ingress.gate.peer_keys import PeerKeys
 from node.ingress.gate.processes import GateProcesses, IssuePermit
-from node.ingress.gate.table_builder import build_table, called_addresses, loopback_entrances
+from node.ingress.gate.table_builder import build_table, loopback_entrances
 from node.ingress.web_ports import WebPorts
 from node.network.address_set import AddressSet
-from node.network.forwarding_table import HeldService
 from node.network.iptables.rules import GATE_PORT
+from node.network.packet_hold.driver import PacketHold
 from node.network.setup import Network
 from node.network.subnet_plan import tunnel_address
 from node.proxy.published_web_ports import ForGate
@@ -70,7 +70,6 @@ class Gate:
         self._table = Table()
         self._is_started = False
         self._shared_ports: set[int] = set()
-        self._called: dict[str, Destination] | None = None
         self._arrivals, self._waiting = trio.open_memory_channel[tuple[ForGate, Sequence[socket.socket]]](WAITING_MAX)
 
         directory = context.data_path / DIRECTORY
@@ -81,7 +80,8 @@ class Gate:
         self._processes.on_failure.subscribe(self._on_gate_failure)
         network.port_restrictions.changed.subscribe(self._update)
         network.port_restrictions.changed.subscribe(context.observed.bump)  # so that `run` retries a port in use
-        network.held_changed.subscribe(self._on_held_changed)
+        if network.packet_hold is not None:
+            network.packet_hold.sockets_changed.subscribe(self._update)
         network.hold_relayed_calls(self._confirm)
 
     def set_ingress_ports(self, ports: dict[str, int]) -> None:
@@ -100,8 +100,8 @@ class Gate:
             await nursery.start(self._processes.run)
             inherited = self._processes.inherited
             self.keys.known |= {node: peer.key for node, peer in inherited.peers.items() if peer.key}
-            if self._called is None:  # the host still has the rules of the previous daemon
-                self._called = inherited.addresses
+            if self._network.packet_hold is not None:
+                await nursery.start(self._run_packet_hold, self._network.packet_hold)
 
             nursery.start_soon(self.keys.run)
             nursery.start_soon(self._pass_on_arrivals)
@@ -143,20 +143,15 @@ class Gate:
         if not self._is_started:
             return
         context = self._context
-        table = build_table(
-            self._cluster.replica.state,
-            context.observed,
-            context.identity.node,
-            self._network.hosts_of,
-            self._called or {},
-        )
+        state = self._cluster.replica.state
+        table = build_table(state, context.observed, context.identity.node, self._network.hosts_of)
         if table.services:
             table = replace(table, key=self.keys.own())
         banned = {port: self._banned_from(port) for port in table.ports}
         self._table = replace(table, peers=dict(self._peers(table)), banned=banned)
 
         self._claim_web_ports()
-        self._listeners.update(set(self._entrances()), self._is_handed_over)
+        self._listeners.update({*self._entrances(), *self._share_packet_sockets()}, self._is_handed_over)
         self._processes.set_table(self._table)
 
     def _claim_web_ports(self) -> None:
@@ -172,9 +167,21 @@ class Gate:
             is_served = has_replica or port in own or self._web_ports.has(port)
             self._network.port_restrictions.set_listen_failure(port, "" if is_served else "another program has it")
 
-    def _on_held_changed(self, held: Sequence[HeldService]) -> None:
-        self._called = called_addresses(held)
-        self._update()
+    async def _run_packet_hold(self, packet_hold: PacketHold, *, task_status: trio.TaskStatus[None]) -> None:
+        inherited = {}
+        for entrance, kept in self._processes.listeners.items():
+            if entrance.kind == FOR_PACKETS:
+                inherited[entrance.holds] = (entrance.port, kept.dup())
+        await packet_hold.run(inherited, task_status=task_status)
+
+    def _share_packet_sockets(self) -> Iterator[Entrance]:
+        """Add the sockets of the packet hold to the listeners, and yield their entrances."""
+        sockets = {} if self._network.packet_hold is None else self._network.packet_hold.sockets
+        for holds, (number, kept) in sockets.items():
+            entrance = Entrance(kind=FOR_PACKETS, host="", port=number, holds=holds)
+            if entrance not in self._processes.listeners:
+                self._processes.listeners[entrance] = kept.dup()
+            yield entrance
 
     def _peers(self, table: Table) -> Iterator[tuple[NodeId, Peer]]:
         """Yield the way to each node with a replica. One whose key is on its way is left out, so that clients wait."""
@@ -205,9 +212,6 @@ class Gate:
 
         state = self._cluster.replica.state
         yield from loopback_entrances(state, self._table, self._context.identity.node, self._processes.listeners)
-
-        if self._table.addresses:
-            yield Entrance(kind=FOR_CALLS, host=self._network.node_address, port=GATE_PORT)
 
         own = state.nodes.get(self._context.identity.node)
         if self._table.services and own is not None and own.tunnel is not None and own.subnets:

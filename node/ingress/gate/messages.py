@@ -49,8 +49,6 @@ class Destination(msgspec.Struct, frozen=True, kw_only=True):
     port: int = 0
     allocation: AllocationId | None = None
     is_held: bool = True
-    is_call: bool = False
-    """The client is a container, and does not keep its address, to which the replica may have no route."""
 
 
 class Peer(msgspec.Struct, frozen=True, kw_only=True):
@@ -64,15 +62,14 @@ class Peer(msgspec.Struct, frozen=True, kw_only=True):
 class Table(msgspec.Struct, frozen=True, kw_only=True, tag=True):
     """All that a gate knows of the cluster. It responds with `Applied`.
 
-    `ports` are the published ones. `addresses` are those that containers call, at any port. Other gates must present
-    `key`. A connection through a node that is not among `nodes` is reset, because that node may never close it. So is
-    one through any of the `silent_nodes`, which are among them only for their replicas, once its own replica is gone.
+    `ports` are the published ones. Other gates must present `key`. A connection through a node that is not among
+    `nodes` is reset, because that node may never close it. So is one through any of the `silent_nodes`, which are among
+    them only for their replicas, once its own replica is gone.
     """
 
     services: dict[ServiceId, Service] = {}
     ports: dict[int, Destination] = {}
     banned: dict[int, tuple[AddressSet, ...]] = {}
-    addresses: dict[str, Destination] = {}
     peers: dict[NodeId, Peer] = {}
     nodes: frozenset[NodeId] = frozenset()
     key: bytes = b""
@@ -87,17 +84,21 @@ class Table(msgspec.Struct, frozen=True, kw_only=True, tag=True):
 
 
 class Entrance(msgspec.Struct, frozen=True, kw_only=True):
-    """A listener's address before any port offset, and the `kind` of connection that arrives there."""
+    """A listener's address before any port offset, and the `kind` of connection that arrives there.
+
+    `FOR_PACKETS` is one of the `Sockets` of `node.network.packet_hold`, with its number as the `port`.
+    """
 
     kind: str
     host: str
     port: int
+    holds: tuple[WriteHold, ...] = ()
 
 
 FOR_CLIENTS: Final = "clients"
 FOR_HOST: Final = "host"
 FOR_GATES: Final = "gates"
-FOR_CALLS: Final = "calls"
+FOR_PACKETS: Final = "packets"
 
 
 class Listen(msgspec.Struct, frozen=True, tag=True):

@@ -16,6 +16,7 @@ from node.core.callback_hooks import Hook
 from node.core.wakeup import Wakeup
 from node.ingress.gate.launcher import LOG_NAME, current_build, find_gates, start_gate
 from node.ingress.gate.messages import (
+    FOR_PACKETS,
     Adopt,
     Applied,
     Confirm,
@@ -203,6 +204,8 @@ class GateProcesses:
         gate.table = table
 
         wanted = set(self.listeners) if gate is self._active else set()
+        if not self._is_current(gate):  # it would try to accept on them, if it is of 0.6.0
+            wanted = {entrance for entrance in wanted if entrance.kind != FOR_PACKETS}
         for entrance in gate.entrances - wanted:
             gate.channel.send(Unlisten(entrance))
         for entrance in wanted - gate.entrances:

@@ -18,11 +18,11 @@ from node.ingress.gate.connection import Connection, Shared
 from node.ingress.gate.daemon_requests import DaemonRequests
 from node.ingress.gate.dialing import Dialer, Path
 from node.ingress.gate.flow import Plumbing, reset_on_close
+from node.ingress.gate.held_packets import HeldPackets
 from node.ingress.gate.links import ACCEPTED, read_request
-from node.ingress.gate.messages import FOR_CALLS, FOR_GATES, FOR_HOST, Destination, Entrance, Load, Table
+from node.ingress.gate.messages import FOR_GATES, FOR_HOST, FOR_PACKETS, Destination, Entrance, Load, Table
 from node.ingress.gate.occupancy import Occupancy
 from node.ingress.gate.receive_buffers import ReceiveBuffers
-from node.network.client_addresses import original_destination
 from node.proxy.holding.confirmation_queue import ConfirmationQueue, Confirmers
 from node.proxy.transport.epoll_reactor import Reactor
 from node.proxy.transport.next_batch import NextBatch
@@ -54,7 +54,7 @@ class GateServer:
         self._confirmers = Confirmers(local.confirms, daemon.confirm, NextBatch(self._reactor).call)
         self._connections: dict[Connection, Path] = {}
         self._queues: WeakValueDictionary[WriteHold, ConfirmationQueue] = WeakValueDictionary()
-        self._accepting: dict[Entrance, trio.CancelScope] = {}
+        self._stops: dict[Entrance, Callable[[], None]] = {}
         self._strangers: dict[trio.CancelScope, None] = {}
 
         nursery.start_soon(self._reactor.run)
@@ -75,16 +75,23 @@ class GateServer:
                 connection.reset()
 
     def listen(self, entrance: Entrance, listener: socket.socket) -> None:
-        """Accept on `listener`."""
+        """Accept on `listener`, or release the packets of a queue."""
         self.unlisten(entrance)
         self.listeners[entrance] = listener
-        self._accepting[entrance] = trio.CancelScope()
-        self._nursery.start_soon(self._keep_accepting, entrance, listener, self._accepting[entrance])
+        if entrance.kind != FOR_PACKETS:
+            scope = trio.CancelScope()
+            self._stops[entrance] = scope.cancel
+            self._nursery.start_soon(self._keep_accepting, entrance, listener, scope)
+        elif entrance.holds:
+            standbys = [self._queue_for(hold) for hold in entrance.holds]
+            self._stops[entrance] = HeldPackets(listener, entrance.port, standbys, self._reactor).close
+        else:
+            self._stops[entrance] = listener.close  # the tables last for as long as it is open
 
     def unlisten(self, entrance: Entrance) -> None:
         """Close a listener. Its connections go on."""
         if self.listeners.pop(entrance, None) is not None:
-            self._accepting.pop(entrance).cancel()
+            self._stops.pop(entrance)()
 
     def adopt(self, client: socket.socket, destination: Destination, address: str, received: bytes = b"") -> None:
         """Connect a client to a replica, which first gets the bytes that were `received` from it already."""
@@ -133,9 +140,7 @@ class GateServer:
             self._nursery.start_soon(self._serve_link, client)
             return
 
-        if entrance.kind == FOR_CALLS:
-            destination = self._callee_of(client)
-        elif entrance.kind == FOR_HOST:
+        if entrance.kind == FOR_HOST:
             destination = self.table.loopback_ports.get(entrance.host, {}).get(entrance.port)
         else:
             destination = self.table.destination_of(entrance.port, address)
@@ -144,15 +149,6 @@ class GateServer:
             client.close()
         else:
             self.adopt(client, destination, address)
-
-    def _callee_of(self, client: socket.socket) -> Destination | None:
-        """The host's rules redirect only the calls that are allowed. Any other has this listener's own address."""
-        try:
-            address, port = original_destination(client)
-        except OSError:
-            return None
-        destination = self.table.addresses.get(str(address))
-        return None if destination is None else replace(destination, port=port)
 
     async def _serve_link(self, link: socket.socket) -> None:
         if len(self._strangers) >= STRANGERS_MAX:
@@ -211,14 +207,14 @@ class GateServer:
             _log.exception("cannot establish a connection", service=destination.service)
 
     def _start(self, client: socket.socket, replica: socket.socket, path: Path) -> None:
-        queue = None
-        if path.hold is not None:
-            queue = ConfirmationQueue(path.hold, self._confirmers, self._reactor, self._nursery)
-            queue = self._queues.setdefault(path.hold, queue)
-
+        queue = None if path.hold is None else self._queue_for(path.hold)
         self._connections[Connection(client, replica, self._shared, queue)] = path
         self.occupancy.on_connected(path.destination.allocation)
         self.changed.notify()
+
+    def _queue_for(self, hold: WriteHold) -> ConfirmationQueue:
+        queue = ConfirmationQueue(hold, self._confirmers, self._reactor, self._nursery)
+        return self._queues.setdefault(hold, queue)
 
     def _on_closed(self, connection: Connection) -> None:
         destination = self._connections.pop(connection).destination

@@ -1,17 +1,16 @@
 """Derive a gate's table from the desired and the observed state. No I/O."""
 
-from collections.abc import Callable, Container, Iterable, Mapping
+from collections.abc import Callable, Container
 
 from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.replicated_data.lookup import takes_traffic
+from consensus.state.service_table import asks_for_failover
 from consensus.state.shut_services import services_with_ports, shut_services
 from consensus.state.update_queries import is_shut
 from node.core.observed_state import ObservedTable
 from node.ingress.gate.messages import FOR_HOST, Destination, Entrance, Replica, Service, Table
 from node.ingress.route_builder import hold_of, queue_timeout_s
 from node.network.backend_selection import ready_backends, taking_traffic
-from node.network.forwarding_table import HeldService
-from node.network.held_calls import networks_with_held_calls
 from orca.model.allocation import DesiredStatus, Phase
 from orca.model.ids import AllocationId, NodeId
 from orca.model.ingress import Balance
@@ -22,20 +21,21 @@ HostsOf = Callable[[AllocationId], tuple[str, ...]]
 """Returns the addresses of a container that runs on this node; none for any other."""
 
 
-def build_table(
-    state: ClusterState, observed: ObservedTable, own: NodeId, hosts_of: HostsOf, addresses: Mapping[str, Destination]
-) -> Table:
-    """Return the table of node `own`, without its keys. Containers call the `addresses` through the gate."""
-    # Every node is ready for these, so that a takeover or a new caller does not have to wait for a gate to start.
-    called = networks_with_held_calls(state)
+def build_table(state: ClusterState, observed: ObservedTable, own: NodeId, hosts_of: HostsOf) -> Table:
+    """Return the table of node `own`, without its keys."""
+    # Every node that could run these has a gate, so that their first packets after a takeover do not wait for one.
+    held = {}
+    if own not in observed.nodes or not observed.nodes[own].is_witness:
+        asking = state.service_table.where(asks_for_failover)
+        held = {record.id: record for record in asking if record.spec.fails_over}
 
     ports: dict[int, Destination] = {}
     loopback_ports: dict[str, dict[int, Destination]] = {}
     services = {}
-    candidates = {service: state.services[service] for service in called} | services_with_ports(state)
+    candidates = held | services_with_ports(state)
     for record in candidates.values():
         spec = record.spec
-        if not (spec.relayed_ports or record.id in called):
+        if not (spec.relayed_ports or record.id in held):
             continue
         services[record.id] = _service(state, observed, record, own, hosts_of)
         for relay in relays_of(spec):
@@ -56,7 +56,6 @@ def build_table(
         services=services,
         ports=ports,
         loopback_ports=loopback_ports,
-        addresses=dict(addresses),
         nodes=frozenset(nodes),
         silent_nodes=frozenset(nodes.difference(observed.nodes)),
     )
@@ -77,16 +76,6 @@ def loopback_entrances(state: ClusterState, table: Table, own: NodeId, present: 
             if own in nodes or (is_waiting and entrance in present):
                 entrances.append(entrance)
     return entrances
-
-
-def called_addresses(held: Iterable[HeldService]) -> dict[str, Destination]:
-    """Return where each address leads whose calls this host's rules send to the gate."""
-    addresses = {}
-    for service in held:
-        addresses[service.address] = Destination(service=service.service, is_call=True)
-        for address, allocation in service.replicas.items():
-            addresses[address] = Destination(service=service.service, allocation=allocation, is_call=True)
-    return addresses
 
 
 def _service(

@@ -45,8 +45,6 @@ class Kernel:
             ("nat", "POSTROUTING", chains.source),
             ("nat", "PREROUTING", chains.entry),
             ("nat", "PREROUTING", chains.direct),
-            ("nat", "OUTPUT", chains.host),
-            ("filter", "OUTPUT", chains.host),
         )
 
     @staticmethod
@@ -75,8 +73,8 @@ class Kernel:
         self._relay_rules = chains.relay_rules(relay_port, upgraded_at_ms)
         self._written = {}
         self.ports.forget()
-        nat = (chains.local, chains.source, chains.direct, chains.host)
-        for table, names in (("nat", nat), ("filter", (chains.forward, chains.sealed, chains.host, "DOCKER-USER"))):
+        nat = (chains.local, chains.source, chains.direct)
+        for table, names in (("nat", nat), ("filter", (chains.forward, chains.sealed, "DOCKER-USER"))):
             for chain in names:
                 await succeeds(_iptables(table, "-N", chain))
         await run_command(_RESTORE, restore_input(self._relay_rules))
@@ -108,7 +106,21 @@ class Kernel:
             for name, chains in rules.items():
                 rules[name] = with_checksum({**chains, **self._relay_rules[name]}, self._chains.checksum)
             await run_command(_RESTORE, restore_input(rules))
+            is_first = not self._written
             self._written = rules
+        if is_first:
+            await self._remove_redirects()
+
+    async def _remove_redirects(self) -> None:
+        """Remove the chains with which 0.6.0 has sent calls to its gate."""
+        chains = self._chains
+        if not await succeeds(_iptables("nat", "-S", chains.host)):
+            return
+        for table in ("filter", "nat"):
+            await succeeds(_iptables(table, "-D", "OUTPUT", "-j", chains.host))
+            for chain in (chains.held, chains.host):
+                await succeeds(_iptables(table, "-F", chain))
+                await succeeds(_iptables(table, "-X", chain))
 
     async def clear_local(self) -> bool:
         """Remove the rules for replicas, which leaves TCP to the relay. Return whether that succeeded."""
@@ -128,10 +140,11 @@ class Kernel:
                 await succeeds(_iptables(table, *arguments))
         chains = self._chains
         inner = [("nat", chains.local), ("filter", chains.sealed)]
-        inner += [(table, chain) for table in ("nat", "filter") for chain in (chains.held, chains.checksum)]
+        inner += [(table, chains.checksum) for table in ("nat", "filter")]
         for table, chain in inner:
             await succeeds(_iptables(table, "-F", chain))
             await succeeds(_iptables(table, "-X", chain))
+        await self._remove_redirects()
         await self.ports.uninstall()
         await succeeds(["ip", "address", "del", f"{self._node}/32", "dev", "lo"])
 

@@ -15,7 +15,7 @@ from typing import Final
 
 from node.core.packet_mark import FOR_REPLICA
 from node.network.address_leases import DYNAMIC_ADDRESSES
-from node.network.forwarding_table import Container, HeldService, Inherited, ServiceRoute, Table
+from node.network.forwarding_table import Container, Inherited, ServiceRoute, Table
 from node.network.iptables.verification import RulesByChain
 from node.network.service_addresses import Reservation
 from node.network.subnet_plan import BRIDGE_PREFIX
@@ -51,6 +51,7 @@ class Chains:
         self.forward = f"ORCA-FWD-{suffix}"
         self.held = f"ORCA-HOLD-{suffix}"
         self.host = f"ORCA-HOST-{suffix}"
+        """Only a daemon of 0.6.0 or earlier writes these two, so an upgrade removes them."""
         self.ports = f"ORCA-PORT-{suffix}"
         self.checksum = f"ORCA-SUM-{suffix}"
 
@@ -105,49 +106,7 @@ class Chains:
         forward.append(f"-i {BRIDGES} -d {self._own} -j REJECT")
         nat = {self.local: local, self.source: source, self.direct: list(self._direct_rules(table, relay_port))}
         filters = {self.forward: forward, self.sealed: list(self._sealed_rules(table, relay_port))}
-
-        nat[self.held], filters[self.held] = self._held_rules(table)
-        nat[self.host], filters[self.host] = self._host_rules(table)
-        if table.held:
-            for rules in (local, nat[self.direct], forward):
-                rules.insert(0, f"-i {BRIDGES} -p tcp -j {self.held}")
-            # The next daemon must know these containers before it writes, or it would reset their connections.
-            insiders = {allocation for service in table.held for allocation in service.insiders.values()}
-            local += [_comment(f"unheld for {allocation}") for allocation in sorted(insiders)]
         return {"filter": filters, "nat": nat}
-
-    def _held_rules(self, table: Table) -> tuple[list[str], list[str]]:
-        """Return the rules that send clients' calls to the gate, and those that reset any that have gone past it.
-
-        Only a connection's first packet is translated, so one from before these rules would stay unheld for good.
-        """
-        redirects = []
-        resets = []
-        starting = set(map(str, table.starting))  # their handshakes are delayed, like those of any other caller
-        for service in table.held:
-            callers = [match for match, _, _ in _callers(service, table.multihomed)]
-            for address in sorted({service.address, *service.replicas} - starting):
-                called = f"-p tcp -m conntrack --ctdir ORIGINAL --ctorigdst {address}"
-                for insider in sorted(service.insiders):
-                    redirects.append(f"-s {insider} -d {address} -j RETURN")
-                    resets.append(f"-s {insider} {called} -j RETURN")
-                for match in callers:
-                    redirects.append(f"{match} -d {address} -p tcp -j DNAT --to-destination {self._node}:{GATE_PORT}")
-                    resets.append(f"{match} {called} -j REJECT --reject-with tcp-reset")
-        return redirects, resets
-
-    def _host_rules(self, table: Table) -> tuple[list[str], list[str]]:
-        """Like `_held_rules`, for a proxy in the host's own network. Orca's own connections have a mark."""
-        caller = f"-p tcp -m mark ! --mark {BOUND} -m addrtype --src-type LOCAL"
-        # Only data counts, because the kernel sends some other packets of a marked connection without the mark.
-        unheld = "-m tcp --tcp-flags PSH PSH -m conntrack ! --ctstate DNAT --ctdir ORIGINAL"
-
-        addresses = sorted(address for service in table.held for address in service.replicas)
-        redirects = [
-            f"-d {address} {caller} -j DNAT --to-destination {self._node}:{GATE_PORT}" for address in addresses
-        ]
-        resets = [f"-d {address} {caller} {unheld} -j REJECT --reject-with tcp-reset" for address in addresses]
-        return redirects, resets
 
     def _sealed_rules(self, table: Table, relay_port: int) -> Iterator[str]:
         """An internal network still reaches its host, and so the ingress, published ports and any mail server."""
@@ -223,7 +182,7 @@ def _dynamic_addresses(subnet: IPv4Network) -> str:
     return f"{subnet.network_address}/{IPv4Address(int(subnet.netmask) | host_bits & ~low_bits)}"
 
 
-def _callers(service: ServiceRoute | HeldService, multihomed: Sequence[Container]) -> Iterator[tuple[str, str, str]]:
+def _callers(service: ServiceRoute, multihomed: Sequence[Container]) -> Iterator[tuple[str, str, str]]:
     """Yield a match for each source that may call `service`, the bridge that they share, and a note for the comment.
 
     Every match names the bridge that a packet arrives on, which keeps networks and projects isolated.

@@ -8,8 +8,9 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from node.runtime.docker.errors import DockerApiError
 from node.runtime.docker.network.networks import bridge_name
-from node.runtime.docker.ownership import LABEL_CLUSTER, LABEL_SERVICE
-from node.runtime.network_attachment_types import Outsider, PublishedPort
+from node.runtime.docker.ownership import LABEL_ALLOCATION, LABEL_NODE, LABEL_SERVICE
+from node.runtime.network_attachment_types import Neighbour, PublishedPort
+from orca.model.ids import NodeId, split_service_id
 
 if TYPE_CHECKING:
     import docker
@@ -79,19 +80,19 @@ def published_ports(client: "docker.APIClient") -> list[PublishedPort]:
     ]
 
 
-def outsiders(client: "docker.APIClient") -> list[Outsider]:
-    """Return the running containers that Orca did not create. Blocks."""
-    entries = {entry["Id"]: entry for entry in client.containers()}
-    own = {container for container, entry in entries.items() if LABEL_CLUSTER in (entry.get("Labels") or {})}
-
+def neighbours(client: "docker.APIClient", node: NodeId) -> list[Neighbour]:
+    """Return all running containers, and say which are replicas of `node`. Blocks."""
     found = []
-    for container in entries.keys() - own:
-        entry = entries[container]
-        # With `--network container:ID`, only that other container is listed with the networks.
-        mode = (entry.get("HostConfig") or {}).get("NetworkMode", "")
-        attached = entries.get(mode.removeprefix("container:"), entry)
-        networks = (attached.get("NetworkSettings") or {}).get("Networks") or {}
-        bridges = tuple(bridge_name(network["NetworkID"]) for network in networks.values() if network.get("NetworkID"))
-        name = (entry.get("Names") or [container[:12]])[0].lstrip("/")
-        found.append(Outsider(name=name, bridges=bridges, is_inside=attached["Id"] in own))
+    for entry in client.containers():
+        addresses = {}
+        for network in ((entry.get("NetworkSettings") or {}).get("Networks") or {}).values():
+            for address in filter(None, (network.get("IPAddress"), network.get("GlobalIPv6Address"))):
+                addresses[address] = bridge_name(network["NetworkID"])
+
+        labels = entry.get("Labels") or {}
+        if labels.get(LABEL_NODE) == node and LABEL_ALLOCATION in labels and LABEL_SERVICE in labels:
+            project, _ = split_service_id(labels[LABEL_SERVICE])
+            found.append(Neighbour(addresses=addresses, allocation=labels[LABEL_ALLOCATION], project=project))
+        else:
+            found.append(Neighbour(addresses=addresses))
     return found

@@ -59,7 +59,7 @@ from node.runtime.docker.network.networks import Networks
 from node.runtime.docker.network.request import resolver_body
 from node.runtime.docker.network.resolv_conf import ResolvConfFiles
 from node.runtime.docker.ownership import LABEL_POST_START, LABEL_PRE_STOP, LABEL_SERVICE
-from node.runtime.docker.running_containers import Publisher, outsiders, published_ports, publishers
+from node.runtime.docker.running_containers import Publisher, neighbours, published_ports, publishers
 from node.runtime.docker.streams.attach import open_attachment
 from node.runtime.docker.streams.client_session import client_session
 from node.runtime.docker.streams.exec import open_exec
@@ -84,7 +84,7 @@ from node.runtime.interface import (
     RuntimeStateChanged,
     Workload,
 )
-from node.runtime.network_attachment_types import Attachment, Outsider, PublishedPort
+from node.runtime.network_attachment_types import Attachment, Neighbour, PublishedPort
 from node.runtime.pause_gate import PauseGate
 from orca.backoff import Backoff
 from orca.clock_rng_ids import Clock
@@ -427,9 +427,9 @@ class DockerRuntime:
         """Return the published ports of all containers on the engine. Raises RuntimeUnavailableError."""
         return await self._list("list_published_ports", published_ports)
 
-    async def outsiders(self) -> list[Outsider]:
-        """Return the running containers that Orca did not create. Raises RuntimeUnavailableError."""
-        return await self._list("list_outsiders", outsiders)
+    async def running_containers(self, node: NodeId) -> list[Neighbour]:
+        """Return all running containers, and say which are replicas of `node`. Raises RuntimeUnavailableError."""
+        return await self._list("list_neighbours", lambda client: neighbours(client, node))
 
     async def publisher_of(self, port: int) -> Publisher | None:
         """Return the running container that publishes a TCP port. Raises RuntimeUnavailableError."""
@@ -574,6 +574,8 @@ class DockerRuntime:
         record.is_ending, record.fresh_until = False, -math.inf
         self._oom_log.forget(record.container)
         await self._vacate_addresses(record)
+        if self._cluster_network is not None:
+            await self._cluster_network.prepare_run()
         # An engine that shuts down stops its containers and refuses new connections, but still serves the SDK's open
         # ones. A start would then be cut off at any point, or hold up the shutdown.
         async with self.calls.interruptible():

@@ -70,6 +70,10 @@ class ClusterNetwork(Protocol):
         """Return once a container on the networks that exist now can reach other hosts."""
         ...
 
+    async def prepare_run(self) -> None:
+        """Return once the output of a container that starts now is held, if it must be. Raises OrcaError."""
+        ...
+
 
 class ContainerAddresses:
     """Address lookups over this node's containers (`records`) and the `bridges` of its networks, by name.

@@ -1,6 +1,10 @@
 """What the scheduler does with a group, beyond the rules of its ownership."""
 
+import pytest
+
+from consensus.state.commands.failover import SwitchProject
 from orca.model.failover import CopyFault
+from orca.model.spec import ServiceMode
 from tests.support.consensus.scheduler.failover_world import FailoverWorld, app
 
 
@@ -17,3 +21,24 @@ def test_owner_that_loses_its_copy_before_the_first_volume_is_in_it_starts_again
     world.run()
     assert world.group.id != stuck.id
     assert world.group.volumes
+
+
+@pytest.mark.parametrize("event", ["takeover", "reboot", "switchover"])
+def test_replicas_that_may_know_of_lost_writes_are_replaced(event):
+    everywhere = {"volume": "", "mode": ServiceMode.GLOBAL}
+    world = FailoverWorld.running(app(), app("worker", **everywhere), app("proxy", failover=None, **everywhere))
+    former = world.group
+    owner = world.state.nodes[former.owner].name
+    elsewhere = {placed.id for placed in world.state.allocations.values() if placed.node != former.owner}
+    assert len(elsewhere) == 4
+
+    if event == "takeover":
+        world.lose(owner)
+    elif event == "reboot":
+        world.faults = {owner: {"mount": "after the boot"}}
+    else:
+        world.order(SwitchProject, project="shop", node=former.standbys[0])
+    world.run(30)
+
+    assert world.group.epoch > former.epoch
+    assert elsewhere & world.state.allocations.keys() == (elsewhere if event == "switchover" else set())

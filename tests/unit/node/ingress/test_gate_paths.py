@@ -42,7 +42,7 @@ class Standby:
         self.world.state.allocations[placed.id] = replace(placed, desired=DesiredStatus.STOPPED)
 
     def table(self):
-        return build_table(self.world.state, self.observed, self.world.group.standbys[0], lambda _: (), {})
+        return build_table(self.world.state, self.observed, self.world.group.standbys[0], lambda _: ())
 
 
 @pytest.mark.parametrize("is_silent", [False, True])
@@ -75,7 +75,7 @@ def test_port_on_loopback_is_open_only_beside_its_replica_and_stays_while_that_i
     standby = world.group.standbys[0]
 
     def entrances(node, present=()):
-        table = build_table(world.state, ObservedTable(), node, lambda _: (), {})
+        table = build_table(world.state, ObservedTable(), node, lambda _: ())
         assert table.destination_of(7000, "127.0.0.1") is None
         return loopback_entrances(world.state, table, node, present)
 

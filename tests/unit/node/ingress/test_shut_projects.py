@@ -43,7 +43,7 @@ def node():
 
 def tables(node):
     node.table = node.routing.changed(node.world.state, node.observed) or node.table
-    return node.table, build_table(node.world.state, node.observed, OWN, lambda _: ("10.0.0.2",), {})
+    return node.table, build_table(node.world.state, node.observed, OWN, lambda _: ("10.0.0.2",))
 
 
 def assert_clients_wait(node):

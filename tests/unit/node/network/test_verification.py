@@ -4,14 +4,14 @@ from ipaddress import IPv4Address, IPv4Network
 
 import pytest
 
-from node.network.forwarding_table import HeldService, Table
+from node.network.forwarding_table import Table
 from node.network.iptables import commands
 from node.network.iptables.commands import Kernel
 from node.network.iptables.verification import read_chains
 
 RANGE = IPv4Network("198.18.0.0/16")
-HELD = Table(held=(HeldService(service="shop/web", address="198.18.0.9", bridges=("br-web",)),))
-OTHER_ADDRESS = Table(held=(HeldService(service="shop/web", address="198.18.0.8", bridges=("br-web",)),))
+PRESENT = Table(starting=(IPv4Address("198.18.0.9"),), sealed=frozenset({"br-web"}))
+OTHER_ADDRESS = Table(starting=(IPv4Address("198.18.0.8"),), sealed=frozenset({"br-old"}))
 
 
 class Iptables:
@@ -63,7 +63,7 @@ async def started_daemon(table, relay_port=1):
 async def test_reload_of_earlier_rules_is_found(iptables, earlier, table):
     kernel = await started_daemon(earlier)
     saved = iptables.save()
-    await kernel.forward(HELD)
+    await kernel.forward(PRESENT)
     assert await kernel.is_intact()
 
     iptables.tables[table] = saved[table]
@@ -71,7 +71,7 @@ async def test_reload_of_earlier_rules_is_found(iptables, earlier, table):
 
 
 async def test_loss_of_any_one_rule_is_found(iptables):
-    kernel = await started_daemon(HELD)
+    kernel = await started_daemon(PRESENT)
     saved = iptables.save()
     filled = [(table, chain) for table, chains in saved.items() for chain, rules in chains.items() if rules]
     assert len(filled) > 10
@@ -89,6 +89,6 @@ async def test_write_after_a_reload_leaves_no_rule_of_the_earlier_daemon(iptable
     kernel = await started_daemon(Table(), relay_port=2222)
 
     iptables.tables = saved
-    await kernel.forward(HELD)
+    await kernel.forward(PRESENT)
     assert await kernel.is_intact()
     assert ":1111" not in str(iptables.tables)

@@ -1,0 +1,110 @@
+"""What the output of a replica waits for, and what is exempt from that. No I/O."""
+
+from collections.abc import Mapping, Sequence
+from ipaddress import IPv4Network, IPv6Network, ip_network
+from typing import Final, TypeAlias
+
+import msgspec
+from msgspec.structs import replace
+
+from consensus.state.cluster import ClusterState
+from orca.model.failover import WriteHold
+from orca.model.ids import ProjectName, ServiceId
+from orca.model.replication import replicates_itself
+from orca.model.spec import Protocol, ServiceSpec
+from orca.model.unheld_calls import ALL_CALLS, parse_callee
+from orca.model.updates.progress import UpdatePhase
+
+Holds: TypeAlias = tuple[WriteHold, ...]
+"""A packet leaves once all of these have confirmed. Without any, it is dropped."""
+ResolvedNames: TypeAlias = Mapping[tuple[ServiceId, str], Sequence[str]]
+"""The addresses that a name has for a service."""
+
+_UNDECIDED: Final = frozenset({UpdatePhase.APPLYING, UpdatePhase.UNDOING})
+
+
+class Exemptions(msgspec.Struct, frozen=True, kw_only=True):
+    """What a user lets pass. `callees` are ranges of addresses, each at one port or at any.
+
+    A datagram counts as a reply if it comes from one of the `udp_ports`, and otherwise as a call.
+    """
+
+    has_all_calls: bool = False
+    callees: tuple[tuple[IPv4Network | IPv6Network, int | None], ...] = ()
+    has_all_replies: bool = False
+    published_tcp_ports: tuple[int, ...] = ()
+    unheld_udp_ports: tuple[int, ...] = ()
+    udp_ports: tuple[int, ...] = ()
+
+
+class Sender(msgspec.Struct, frozen=True, kw_only=True):
+    """The rule for the packets with which a replica leaves its `project`."""
+
+    project: ProjectName
+    holds: Holds = ()
+    exemptions: Exemptions = Exemptions()
+
+
+def is_cut_off(state: ClusterState, project: ProjectName) -> bool:
+    """Return whether `project` must send nothing, because an update may still undo what it writes."""
+    update = state.updates.get(project)
+    return update is not None and update.is_shut and update.phase in _UNDECIDED and not update.allows_outgoing
+
+
+def project_hold(state: ClusterState, project: ProjectName) -> WriteHold | None:
+    """Return the ownership that must confirm the output of `project`; None if that is not held."""
+    group = state.failover.get(project)
+    return None if group is None else group.hold
+
+
+def guarded_projects(state: ClusterState) -> set[ProjectName]:
+    """Return the projects whose packets are held or dropped now."""
+    held = {project for project, group in state.failover.items() if group.hold is not None}
+    return held.union(project for project in state.updates if is_cut_off(state, project))
+
+
+def sender_of(state: ClusterState, spec: ServiceSpec, names: ResolvedNames) -> Sender | None:
+    """Return the rule for a replica that starts now; None if all of its packets pass."""
+    if is_cut_off(state, spec.project):
+        return Sender(project=spec.project)
+
+    # The project decides, not the service: a worker without volumes announces what the database has stored.
+    hold = project_hold(state, spec.project)
+    if hold is None or replicates_itself(spec):
+        return None
+    return Sender(project=spec.project, holds=(replace(hold, service=spec.id),), exemptions=_exemptions(spec, names))
+
+
+def holds_replies(spec: ServiceSpec) -> bool:
+    """Return whether a service of a project that fails over has not opted out of holding its replies."""
+    return spec.fails_over and spec.ingress.rules.hold != ()
+
+
+def exempt_names(spec: ServiceSpec) -> list[str]:
+    """Return the host names among the exempt destinations of a service."""
+    callees = filter(None, map(parse_callee, spec.ingress.unheld_calls))
+    return [callee.host for callee in callees if isinstance(callee.host, str)]
+
+
+def _exemptions(spec: ServiceSpec, names: ResolvedNames) -> Exemptions:
+    callees = []
+    for callee in filter(None, map(parse_callee, spec.ingress.unheld_calls)):
+        if isinstance(callee.host, str):
+            callees += [(ip_network(address), callee.port) for address in names.get((spec.id, callee.host), ())]
+        else:
+            callees.append((callee.host, callee.port))
+
+    udp_ports = {port.port for port in spec.ports if port.protocol is Protocol.UDP}
+    udp_ports.update(relayed.port for relayed in spec.ingress.udp)
+    unheld = spec.ingress.unheld_ports
+    unheld_udp_ports = {port.port for port in spec.ports if port.protocol is Protocol.UDP and port.host_port in unheld}
+    unheld_udp_ports.update(relayed.port for relayed in spec.ingress.udp if relayed.listen in unheld)
+
+    return Exemptions(
+        has_all_calls=ALL_CALLS in spec.ingress.unheld_calls,
+        callees=tuple(callees),
+        has_all_replies=not holds_replies(spec),
+        published_tcp_ports=unheld,
+        unheld_udp_ports=tuple(sorted(unheld_udp_ports if holds_replies(spec) else udp_ports)),
+        udp_ports=tuple(sorted(udp_ports)),
+    )
