@@ -242,6 +242,8 @@ class Agent:
         context, cluster = self._context, self._cluster
         has_containers = self._docker is not None and self._docker.neighbours.any_left()
         report = uninstall_report(cluster.replica.state, context.identity.node, has_containers=has_containers)
+        if self._network.packet_hold is not None:
+            await self._network.packet_hold.uninstall()
         if cluster.has_left or not has_containers:
             self._ingress.gate.uninstall()
             await self._network.uninstall()

@@ -140,8 +140,6 @@ class Network:
     async def uninstall(self) -> None:
         """Remove the tunnel and all rules from this host, once the node has left and its tasks have stopped."""
         await self.tunnels.remove()
-        if self.packet_hold is not None:
-            await self.packet_hold.uninstall()
         if self._kernel is not None and not self._kernel.unsupported_reason():
             await self._kernel.uninstall()
             await self._client_addresses.uninstall()

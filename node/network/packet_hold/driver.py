@@ -9,6 +9,7 @@ import structlog
 import trio
 
 from consensus.state.cluster import ClusterState
+from consensus.state.schema_gates import SchemaGate
 from node.core.callback_hooks import Hook
 from node.core.observed_state_watch import WatchedObservedTable
 from node.network import netlink
@@ -71,7 +72,9 @@ class PacketHold:
         self._containers: Sequence[Neighbour] = ()
         self._listed_with: object = None
         """The attachments of this node's replicas at the last listing."""
-        self._written: Plan | None = None
+        self._plan: Plan | None = None
+        self._written: tuple[Plan, bool] | None = None
+        """The plan in the tables, and whether they include the backstop."""
         self._generation = 0
         self._may_have_tables = True
 
@@ -82,19 +85,17 @@ class PacketHold:
 
     async def run(self, inherited: Sockets, *, task_status: trio.TaskStatus[None]) -> None:
         """Continue with the sockets of the previous daemon, until cancelled. The tables outlive this call."""
-        self.sockets = dict(inherited)
-        self._written = None
+        for holds, (number, kept) in inherited.items():
+            if holds in self.sockets:  # this task has been started again
+                kept.close()
+            else:
+                self.sockets[holds] = (number, kept)
         self._is_started.set()
         task_status.started()
-        try:
-            async with trio.open_nursery() as nursery:
-                nursery.start_soon(self._names.run)
-                await self._follow_changes()
-        finally:
-            self._is_started = trio.Event()
-            while self.sockets:
-                _, (_, kept) = self.sockets.popitem()
-                kept.close()
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._names.run)
+            await self._follow_changes()
 
     async def prepare_run(self) -> None:
         """Return once the tables cover a container that starts now. Raises RuntimeUnavailableError.
@@ -107,13 +108,12 @@ class PacketHold:
             await self._is_started.wait()
         if not self._is_started.is_set():
             raise RuntimeUnavailableError("the gate has yet to start, so the replica's output would not be held")
-        await self._update(is_due=True)
+        await self._update(needs_listing=True)
 
     async def uninstall(self) -> None:
-        """Remove the backstop from a host that has left. The owned tables end with the gates."""
-        backstops = [self._table(ip, is_owned=False) for ip in _ip_versions()]
-        with suppress(OSError), netlink.open_netfilter() as remover:
-            await trio.to_thread.run_sync(delete_tables, remover, backstops)
+        """Remove the tables. Nothing would ever release a packet, also of a container that reuses an address."""
+        self._may_have_tables = True
+        await self._remove()
 
     async def _follow_changes(self) -> None:
         check_at = trio.current_time()
@@ -122,57 +122,69 @@ class PacketHold:
             is_due = trio.current_time() >= check_at
             if is_due:
                 check_at = trio.current_time() + CHECK_S
+                await self._notice_reload()
             with suppress(RuntimeUnavailableError):  # a daemon that has never seen the containers leaves the tables
-                await self._update(is_due=is_due)
+                await self._update(needs_listing=is_due)
 
             await trio.sleep(PAUSE_S)
             with trio.move_on_at(check_at):
                 await self._observed.wait_change(seen)
 
-    async def _update(self, *, is_due: bool) -> None:
-        """Write the present plan. If a check `is_due`, look at the host again. Raises RuntimeUnavailableError."""
+    async def _notice_reload(self) -> None:
+        """Have the tables written again if any rule of the host has changed. The backstop may be gone."""
         async with self._updating:
-            is_needed = bool(guarded_projects(self._state()))
-            if is_needed:
-                await self._refresh_containers(is_due=is_due)
+            if self._written is not None:
+                with suppress(OSError):
+                    if await trio.to_thread.run_sync(read_generation, self._owner()) == self._generation:
+                        return
+                self._written = None
+
+    async def _update(self, *, needs_listing: bool) -> None:
+        """Write the present plan. Only an update that `needs_listing` repeats a failure. Raises OrcaError."""
+        async with self._updating:
+            guarded = guarded_projects(self._state())
+            specs = self._directory.local_specs() if guarded else []
+            has_replica = not guarded.isdisjoint(spec.project for spec in specs)
+
+            # A replica that has left the state may still run.
+            may_have_senders = has_replica or self._plan is None or bool(self._plan.bridges)
+            networks: dict[str, str] = {}
+            if guarded and may_have_senders:
+                await self._refresh_containers(is_forced=needs_listing)
+                networks = self._neighbours.bridges(self._directory.local_specs())
+                host = Host(self._containers, self._leases.leases, networks, self._names.addresses)
+                self._plan = self._planner.plan(self._state(), host)
             else:
-                self._containers = ()
                 self._listed_with = None
+                self._plan = Plan()
 
-            networks = self._neighbours.bridges(self._directory.local_specs()) if is_needed else {}
-            host = Host(self._containers, self._leases.leases, networks, self._names.addresses)
-            plan = self._planner.plan(self._state(), host) if is_needed else Plan()
-            reasons = await self._bridges.prepare(plan.bridges)
+            reasons = await self._bridges.prepare(self._plan.bridges)
             self.unheld_networks = {networks[bridge]: reasons[bridge] for bridge in reasons.keys() & networks.keys()}
-
-            if not is_needed:
+            if not guarded:
                 await self._remove()
-            elif is_due or not self.problem:
-                await self._try_to_write(plan, is_due=is_due)
+            elif needs_listing or not self.problem:
+                await self._try_to_write(self._plan)
 
-    async def _refresh_containers(self, *, is_due: bool) -> None:
+    async def _refresh_containers(self, *, is_forced: bool) -> None:
         attachments = self._neighbours.attachments()
-        is_of_interest = self._written is None or self._written.bridges or self._has_guarded_replica()
-        if not is_of_interest or (attachments == self._listed_with and not is_due):
+        if attachments == self._listed_with and not is_forced:
             return
 
         # A takeover must reach the tables although Docker hangs. The last listing then stands.
+        has_listing = self._listed_with is not None
         with trio.move_on_after(CHECK_S), suppress(RuntimeUnavailableError):
             self._containers = await self._list_containers()
-            self._listed_with = attachments
-        if self._listed_with is None:
+            has_listing = True
+        if not has_listing:
             raise RuntimeUnavailableError("Docker does not list its containers, so their output cannot be held")
         self._listed_with = attachments
 
-    def _has_guarded_replica(self) -> bool:
-        return not guarded_projects(self._state()).isdisjoint(spec.project for spec in self._directory.local_specs())
-
-    async def _try_to_write(self, plan: Plan, *, is_due: bool) -> None:
+    async def _try_to_write(self, plan: Plan) -> None:
+        # Until then this node may go back to 0.6.0, which would never remove the backstop.
+        has_backstop = self._state().schema >= SchemaGate.BACKSTOP
         try:
-            if is_due and self._written is not None and read_generation(self._owner()) != self._generation:
-                self._written = None  # a reload of the firewall may have removed the backstop
-            if plan != self._written:
-                await self._write(plan)
+            if (plan, has_backstop) != self._written:
+                await self._write(plan, has_backstop=has_backstop)
         except OSError as error:
             problem = f"that needs root, Linux 5.13, nftables and NFQUEUE ({error.strerror or error})"
             if problem != self.problem:
@@ -181,7 +193,7 @@ class PacketHold:
         else:
             self.problem = ""
 
-    async def _write(self, plan: Plan) -> None:
+    async def _write(self, plan: Plan, *, has_backstop: bool) -> None:
         """Raises OSError. The queues exist before the rules lead to them, and until they no longer do."""
         self._written = None
         owner = self._owner()
@@ -194,7 +206,7 @@ class PacketHold:
         def write() -> int:
             tables = {}
             for ip in _ip_versions():
-                for queues in (numbers, None):
+                for queues in (numbers, None) if has_backstop else (numbers,):
                     rules = Rules(ip, self._tunnel, self._directory.range, queues)
                     tables[self._table(ip, is_owned=queues is not None)] = rules.chains(plan)
             write_tables(owner, tables)
@@ -202,7 +214,7 @@ class PacketHold:
 
         self._may_have_tables = True
         self._generation = await trio.to_thread.run_sync(write)
-        self._written = plan
+        self._written = (plan, has_backstop)
         self._keep_only({(), *plan.queues})
 
     async def _remove(self) -> None:
