@@ -1,6 +1,7 @@
 """WebDAV, socket.io, Redis, RabbitMQ and git, with default settings and only `ports`, through a power cut.
 
-The first steps compare a held port with one that Docker publishes.
+The first steps compare a held port with one that Docker publishes. The announcer goes through the same power cut, so
+that CI covers every way out of a project.
 """
 
 import contextlib
@@ -12,7 +13,15 @@ from types import SimpleNamespace
 
 import pytest
 
-from tests.support.apps.failover import cut_power_after_last_writes, failover_view, set_failover, wait_for_protection
+from tests.support.apps.announcer.project import Announcer, now
+from tests.support.apps.failover import (
+    cut_off_from_daemons,
+    cut_power_after_last_writes,
+    failover_view,
+    make_owner,
+    set_failover,
+    wait_for_protection,
+)
 from tests.support.apps.neighbour import Neighbour
 from tests.support.apps.port_clients import begin, observe, receive, rest_of
 from tests.support.apps.port_server import GREETING, MAPPED, READ, UNSYNCED
@@ -23,6 +32,7 @@ from tests.support.hosts.cluster import running_cluster, wait_for
 from tests.support.hosts.engines import current_docker
 from tests.support.lengths import first_only
 from tests.support.paths import ROOT
+from tests.support.waiting import pause
 
 pytestmark = [
     pytest.mark.steps,
@@ -69,6 +79,13 @@ def office(cluster, git, neighbour):
 @pytest.fixture(scope="module")
 def twins(cluster):
     project = TwinPorts(cluster)
+    project.deploy()
+    return project
+
+
+@pytest.fixture(scope="module")
+def announcer(cluster):
+    project = Announcer(cluster, "announcer")
     project.deploy()
     return project
 
@@ -169,26 +186,6 @@ def test_gate_confirms_a_read_by_itself_but_never_a_write(cluster, twins, write)
         wait_for(lambda: is_answered_without_daemon(READ), "the gate confirms a read")
         for _ in range(3):
             assert not is_answered_without_daemon(write)
-
-
-def test_call_from_another_project_is_held_on_every_host(cluster, twins):
-    """Without the owner's daemon nothing is confirmed, so a reply that arrives meanwhile was not held."""
-    owner = twins.owner()
-    links = [begin(twins.caller_connector(caller), "echo") for caller in twins.deploy_callers()]
-    assert len(links) == len(cluster.hosts)
-
-    owner.kill()
-    for link in links:
-        link.sendall(GREETING)
-    readable, _, _ = select.select(links, [], [], 1)
-    owner.spawn("up")
-    assert readable == []
-    assert {receive(link, len(GREETING)) for link in links} == {GREETING}
-
-    for link in links:
-        link.close()
-    cluster.wait_for_members()
-    cluster.orca("down", "callers", "--yes")
 
 
 @pytest.mark.long
@@ -308,21 +305,29 @@ def test_servers_see_the_address_of_the_client_also_after_a_firewall_reload(clus
 
 
 @pytest.mark.parametrize("number", first_only(range(3)))
-def test_power_cut_loses_no_acknowledged_write(cluster, office, writers, neighbour, number):
+def test_power_cut_loses_no_acknowledged_write(cluster, office, writers, neighbour, announcer, number):
     """The first host is the owner."""
     host = cluster.hosts[number]
+    make_owner(announcer, host)
     with contextlib.ExitStack() as traffic:
+        traffic.enter_context(announcer.observer)
+        announcer.wait_for_numbers()
         for writer in writers:
             traffic.enter_context(writer.writing(cluster.hosts))
         write_through(cluster.hosts, writers)
         is_owner = failover_view(office)["owner_name"] == host.name
         idle = [idle_connection(cluster, other) for other in cluster.others(host) if is_owner]
-        cut_power_after_last_writes(cluster, host, [])
+        with cut_off_from_daemons(cluster, host):
+            cut_at = now()
+            pause(1.5)  # the announcer's relays on the other nodes still reach it
+            cut_power_after_last_writes(cluster, host, [])
+        assert announcer.seen_since(cut_at) == {}
     write_through(cluster.live, writers)
     # A client that only listens would never find out that its server is gone.
     assert [rest_of(link) for link in idle] == [(b"", "reset")] * len(idle)
 
     assert_nothing_lost(writers)
+    assert announcer.lost() == {}
     assert failover_view(office)["owner_name"] != host.name
     neighbour.check()
     cluster.power_on(host)

@@ -311,7 +311,6 @@ def test_history_of_the_last_release_is_restored_and_the_restore_is_undone(comme
 
 
 def test_unchanged_deploy_after_the_upgrade_replaces_no_container(cluster, comments, ledger):
-    """It follows the restore to before the last deploy, because from before 0.5.0 it makes a release to hold calls."""
     containers = cluster.container_starts()
     comments.shell("orca deploy").good()
     ledger.deploy()

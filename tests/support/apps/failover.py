@@ -11,10 +11,12 @@ from pathlib import Path
 from node.app_data.pool import content_digest
 from orca.model.failover import SnapshotId
 from tests.support.hosts.cluster import wait_for
+from tests.support.hosts.slowness import processes_of
 from tests.support.waiting import pause
 
 SETTING = "x-orca: { failover: true }"
 PROBE_INTERVAL_S = 1
+MESH_PORT = "6881"
 FILL = """
 for step in 256M 16M 1M; do
     while fallocate --offset "$(stat -c %s "$0" || echo 0)" --length $step "$0"; do :; done
@@ -152,6 +154,39 @@ def cut_power_after_last_writes(cluster, host, sites):
     for other in cluster.live:
         other.network.unblock()
     return began
+
+
+@contextlib.contextmanager
+def cut_off_from_daemons(cluster, host):
+    """Keep the other daemons from hearing that of `host`, so that no standby gets its writes.
+
+    Gossip and the cluster network go on, and with them every way by which output could leave. The rules are on the
+    other hosts, so they outlast a reload of this one's firewall.
+    """
+    others = cluster.others(host)
+    for other in others:
+        other.network.block("-s", host.address, "-p", "tcp", "-m", "multiport", "--ports", MESH_PORT)
+    try:
+        yield
+    finally:
+        for other in others:
+            other.network.unblock()
+
+
+def gates_on(host):
+    """Return the process IDs of the host's gates."""
+    gates = []
+    for pid in processes_of(host):
+        with contextlib.suppress(OSError):
+            if b"node.ingress.gate" in Path(f"/proc/{pid}/cmdline").read_bytes():
+                gates.append(pid)
+    return gates
+
+
+def load_rules_without_orca(host):
+    """Load the iptables rules as if they had been saved before Orca had any."""
+    rules = host.run("iptables-save").good().out.splitlines(keepends=True)
+    host.run("iptables-restore", stdin="".join(line for line in rules if "ORCA-" not in line)).good()
 
 
 def restart_daemon(host):

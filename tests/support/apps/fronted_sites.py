@@ -22,7 +22,7 @@ TUNNEL = """
       ssh -N -R {port}:isso:8080 -i /tmp/key -o StrictHostKeyChecking=accept-new -o ExitOnForwardFailure=yes {server}
     configs: [key]
     x-orca:
-      ingress: {{ tunnel: true }}
+      ingress: {{}}
       placement: {{ beside: [isso] }}
 
 configs:
@@ -57,7 +57,7 @@ class FrontedSite(Site):
         return request(self.cluster.client, "GET" if body is None else "POST", url, body=body, headers=headers)
 
     def stop_holding(self):
-        self.edit("compose.yaml", NO_SETTINGS, "ingress: { hold: false }")
+        self.host.edit(f"{self.name}/compose.yaml", NO_SETTINGS, "ingress: { hold: false, unheld_calls: true }")
         return self.shell("orca deploy").good()
 
 

@@ -21,7 +21,7 @@ HANDLERS = {
 class SmallProject:
     """One service that runs a shell `script`, with a volume at /data. If it `is_routed`, it serves on port 8080."""
 
-    def __init__(self, cluster, name, script, *, is_routed=False):
+    def __init__(self, cluster, name, script, *, is_routed=False, constraints=()):
         self.cluster = cluster
         self.name = name
         self.domain = f"{name}.test"
@@ -32,12 +32,18 @@ class SmallProject:
             "restart": "always",
             "stop_grace_period": "1s",
             "volumes": ["data:/data"],
+            "deploy": {"placement": {"constraints": list(constraints)}},
         }
         if is_routed:
             self._service |= {"expose": ["8080"], "x-orca": {"domain": self.domain}}
 
     def deploy(self, **settings):
         """Deploy with these keys of `failover`, and return the owner once it has two standbys."""
+        self.submit(**settings)
+        return wait_for_protection(self)
+
+    def submit(self, **settings):
+        """Deploy with these keys of `failover`."""
         compose = {
             "name": self.name,
             "x-orca": {"failover": settings or True},
@@ -45,7 +51,6 @@ class SmallProject:
             "volumes": {"data": {}},
         }
         deploy_compose(self.cluster.operator, self.name, compose)
-        return wait_for_protection(self)
 
     def move_to(self, host):
         """Make `host` the owner."""

@@ -10,7 +10,6 @@ from tests.support.hosts.network import entered
 
 PLAIN_PORT = 7001
 HELD_PORTS = (7002, 443)
-NETWORKS = {"default": {"name": "shared"}}
 
 
 class TwinPorts:
@@ -35,25 +34,8 @@ class TwinPorts:
         operator = self.cluster.operator
         operator.path(self.name).mkdir()
         shutil.copy(port_server.__file__, operator.path(f"{self.name}/server.py"))
-        compose = {"x-orca": {"failover": True}, "services": {"app": service}, "networks": NETWORKS}
+        compose = {"x-orca": {"failover": True}, "services": {"app": service}}
         deploy_compose(operator, self.name, compose, "--detach")
-
-    def deploy_callers(self):
-        """Deploy another project that shares the server's network, and return its replica on each host."""
-        caller = {
-            "image": "python-servers:1",
-            "command": "sleep infinity",
-            "restart": "always",
-            "init": True,
-            "deploy": {"mode": "global"},
-        }
-        deploy_compose(self.cluster.operator, "callers", {"services": {"caller": caller}, "networks": NETWORKS})
-        return self.cluster.replicas("callers/caller")
-
-    def caller_connector(self, caller):
-        """Return a function that connects from the container `caller` to the server's name."""
-        address = caller.host.docker("exec", caller.container["Id"], "getent", "ahostsv4", "app").split()[0]
-        return lambda: caller.connect(address, 7000)
 
     def owner(self):
         return wait_for_protection(self)

@@ -6,4 +6,5 @@ their timing, and so their outcome, does not.
 
 `workload` is what the operator has asked for; its containers run `server_program` and `client_program`. `traffic`
 collects the responses, and `checks` judges them. An action may fail while a fault lasts. A check may never fail.
+`uploads`, `streams` and `announcements` are the parts of the project that fails over, each with its own check.
 """

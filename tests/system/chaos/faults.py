@@ -5,30 +5,20 @@ import contextlib
 import os
 import signal
 import time
-from pathlib import Path
 
+from tests.support.apps.failover import MESH_PORT, gates_on, load_rules_without_orca
 from tests.support.hosts.slowness import processes_of, slow_disk, starved_cpu
 from tests.support.hosts.wall_clock import set_wall_clock
 from tests.support.waiting import pause
 from tests.system.chaos.schedule import SLOWNESSES
 
 GOSSIP_PORT = "7946"
-MESH_PORT = "6881"
 LARGE = ("-m", "length", "--length", "1401:65535")
 
 
 def processes_named(host, name):
     """Return the processes of that name below the host's init."""
     return [pid for pid, found in processes_of(host).items() if found == name]
-
-
-def _gates_on(host):
-    gates = []
-    for pid in processes_of(host):
-        with contextlib.suppress(OSError):
-            if b"node.ingress.gate" in Path(f"/proc/{pid}/cmdline").read_bytes():
-                gates.append(pid)
-    return gates
 
 
 def _signal(processes, number):
@@ -152,16 +142,15 @@ class Faults:
         self._slowness[host].enter_context(starved_cpu(host, int(percent)))
 
     def paused_gate(self, host, _):
-        """A host has a gate only while a published port or a call is held, as with `--failover`."""
-        gates = _gates_on(host)
+        """A host has a gate only while it has output to hold or a port to serve."""
+        gates = gates_on(host)
         self._history.note(f"  {host.name} has {len(gates)} gates")
         _signal(gates, signal.SIGSTOP)
-        self._undo.append(lambda: _signal(_gates_on(host), signal.SIGCONT))
+        self._undo.append(lambda: _signal(gates_on(host), signal.SIGCONT))
 
     def old_firewall_rules(self, host, _):
-        """Load rules that were saved before Orca had any. Nothing undoes that but the node itself."""
-        rules = host.run("iptables-save").good().out.splitlines(keepends=True)
-        host.run("iptables-restore", stdin="".join(line for line in rules if "ORCA-" not in line)).good()
+        """Nothing undoes this but the node itself."""
+        load_rules_without_orca(host)
 
     def hung_databases(self, host, _):
         self.hung.add(host)

@@ -20,6 +20,7 @@ from tests.support.hosts.wall_clock import install_wall_clock
 from tests.support.paths import ROOT
 from tests.support.waiting import pause
 from tests.system.chaos.actions import Operator
+from tests.system.chaos.announcements import Announcements
 from tests.system.chaos.checks import (
     RESUMES_S,
     SLOW_RESUMES_S,
@@ -137,6 +138,8 @@ class Run:
         self._uploads = Uploads(cluster, history) if has_failover(commit) else None
         holds_streams = _has_package(commit, "node/proxy/held_output.py")
         self._streams = Streams(cluster, history) if only in {PRESS, UPDATES} and holds_streams else None
+        holds_packets = _has_package(commit, "node/network/packet_hold")
+        self._announcements = Announcements(cluster, history, self._wait) if only == PRESS and holds_packets else None
         self._traffic = Traffic(cluster, self._judge)
         self._faults = Faults(cluster, history, self._announce_rollback)
         self._operator = Operator(cluster, self._workload, self._rows, self._job_runs, history)
@@ -164,6 +167,8 @@ class Run:
             self._uploads.stop_visitors()
         if self._streams:
             self._streams.stop()
+        if self._announcements:
+            self._announcements.stop()
 
     def start(self):
         with self._reporting():
@@ -171,9 +176,13 @@ class Run:
                 host.docker("pull", "python:3.11-slim")
             if self._streams:
                 self._streams.add_to(self._uploads.site)
+            if self._announcements:
+                self._announcements.add_to(self._uploads.site)
             if self._uploads:
                 self._uploads.deploy()
                 self._uploads.start_visitors()
+            if self._announcements:
+                self._announcements.start()
             self._converge()
             if self._streams:
                 self._streams.start()
@@ -227,6 +236,8 @@ class Run:
         episode = episode or next(self._episodes)
         self.played += 1
         with self._reporting():
+            if self._announcements and self.played > 1:
+                self._announcements.toggle_relays()
             self._history.note(f"episode {self.played}: {'; '.join(map(str, episode.steps))}")
             self._moves.begin_episode(sum(step.kind in MOVING for step in episode.steps))
             self._play(episode.steps)
@@ -241,6 +252,8 @@ class Run:
         writes = f"{rows} acknowledged rows" + (f" and {self._uploads.count} uploads" if self._uploads else "")
         if self._streams:
             writes += f", {self._streams.count} writes over WebSockets and TCP"
+        if self._announcements:
+            writes += f", {self._announcements.count} announced numbers"
         return f"seed {self._seed}: {self.played} episodes, {self._responses.count} responses, {writes}"
 
     def _play(self, steps):
@@ -378,6 +391,8 @@ class Run:
         self._uploads.check()
         if self._streams:
             self._streams.check()
+        if self._announcements:
+            self._announcements.check()
         digests = self._wait(self._uploads.digests, f"every host has the same snapshot of {PRESS}")
         if len(set(digests.values())) > 1:
             self._history.violate(f"damaged copy: the hosts have different contents in one snapshot: {digests}")
@@ -427,6 +442,8 @@ class Run:
         wanted |= {f"{PRESS}/{self._uploads.release.web}": 1, f"{PRESS}/db": 1} if self._uploads else {}
         if self._streams:
             wanted |= {f"{PRESS}/{name}": 1 for name in self._streams.names}
+        if self._announcements:
+            wanted |= self._announcements.replicas
         for host in self._cluster.hosts:
             views = [one for one in host.get("/v1/services").get("services", ()) if one["id"] not in {CLIENT, SEED_JOB}]
             if {one["id"]: one["replicas"] for one in views} != wanted:
@@ -446,7 +463,8 @@ class Run:
         for replica in self._cluster.replicas():
             found.setdefault(replica.container["Config"]["Labels"]["orca.service"], []).append(replica)
         running = {service: [one.host.name for one in replicas] for service, replicas in found.items()}
-        is_exact = {service: len(hosts) for service, hosts in running.items()} == wanted | {CLIENT: 3}
+        expected = {service: count for service, count in wanted.items() if count} | {CLIENT: 3}
+        is_exact = {service: len(hosts) for service, hosts in running.items()} == expected
         return found if is_exact else self._is_unsettled(f"the engines run {running}")
 
     def _is_unsettled(self, reason):

@@ -3,6 +3,7 @@
 The later steps update a small site whose releases treat their data in various ways.
 """
 
+import contextlib
 import json
 import re
 import threading
@@ -57,21 +58,28 @@ def site(cluster):
 @pytest.fixture(scope="module", autouse=True)
 def notices(cluster):
     """Yield the titles of what the cluster's only channel has received."""
+    with receiving_titles(cluster, 8025) as titles:
+        cluster.orca("alerts", "notify", "add", "ops", f"json://{cluster.client.address}:8025/")
+        yield titles
+
+
+@contextlib.contextmanager
+def receiving_titles(cluster, port):
+    """Yield the titles of the JSON messages that are posted to that port in the clients' network."""
     titles = []
 
-    class Channel(BaseHTTPRequestHandler):
+    class Receiver(BaseHTTPRequestHandler):
         def do_POST(self):
             titles.append(json.loads(self.rfile.read(int(self.headers["content-length"])))["title"])
             self.send_response(200)
             self.end_headers()
 
-    with HTTPServer((cluster.client.address, 8025), Channel, bind_and_activate=False) as server:
+    with HTTPServer((cluster.client.address, port), Receiver, bind_and_activate=False) as server:
         server.socket.close()
         server.socket = cluster.client.tcp_socket()
         server.socket.bind(server.server_address)
         server.server_activate()
         threading.Thread(target=server.serve_forever, daemon=True).start()
-        cluster.orca("alerts", "notify", "add", "ops", f"json://{cluster.client.address}:8025/")
         yield titles
         server.shutdown()
 
@@ -171,6 +179,7 @@ def test_project_page_skips_one_image_and_applies_the_next(cluster, site):
 
 
 ROWS = 20
+MAIL_PORT = 8026
 FETCHES_ONCE = (
     "test -e /data/fetched || python3 -c 'import socket; socket.create_connection((str({address}), 8025))'; "
     "touch /data/fetched"
@@ -190,6 +199,12 @@ def notes(cluster):
         notes.write()
     notes.execute("relay", "echo mail > /var/spool/queued")
     return notes
+
+
+@pytest.fixture
+def mailbox(cluster):
+    with receiving_titles(cluster, MAIL_PORT) as titles:
+        yield titles
 
 
 def assert_nothing_is_lost(notes):
@@ -242,6 +257,21 @@ def test_undo_keeps_what_the_host_wrote_into_a_bind_but_not_what_the_release_did
     assert notes.execute("relay", "ls /inbox").split() == ["log", "scans"]
     assert scans <= set(notes.execute("relay", "cat /inbox/scans/*").split())
     assert scans <= set(notes.execute("relay", "cat /inbox/log").split())
+    assert_nothing_is_lost(notes)
+
+
+def test_worker_sends_each_pending_mail_once_although_the_update_is_undone(cluster, notes, mailbox):
+    """A worker looks for mail when it starts. So the new release finds it, and after the undo the former one does."""
+    worker = f"python3 /mailer.py {cluster.client.address} {MAIL_PORT} &"
+    notes.release("", MIGRATION=worker).good()
+    pending = [f"mail-{number}" for number in range(5)]
+    notes.execute("web", f"mkdir /data/outbox; cd /data/outbox; touch {' '.join(pending)}")
+
+    failed = notes.release(MIGRATION=f"{worker} if {IN_PRODUCTION}; then sleep 3; exit 1; fi")
+    assert latest_update(notes)["phase"] == "undone", failed
+
+    wait_for(lambda: not notes.execute("web", "ls /data/outbox"), "the former release has sent the mail")
+    assert sorted(mailbox) == pending
     assert_nothing_is_lost(notes)
 
 

@@ -1,6 +1,7 @@
 """WordPress, Django and Isso get good and bad releases on three hosts, while visitors write."""
 
 import contextlib
+import select
 import tarfile
 from pathlib import Path
 
@@ -25,6 +26,7 @@ from tests.support.apps.updates import (
 from tests.support.hosts import postgres_image
 from tests.support.hosts.cluster import running_cluster, wait_for
 from tests.support.hosts.engines import current_docker
+from tests.support.hosts.host import WAIT_S
 from tests.support.hosts.image_layers import image_layers
 from tests.support.hosts.registry import PATH
 
@@ -164,13 +166,15 @@ def test_healthy_image_that_serves_500_is_refused(cluster, sites):
     assert "blog.test/ has status 500 instead of status 200" in update["failure"]
 
 
-def test_image_that_mails_at_its_start_does_so_only_in_production(cluster, sites):
+def test_image_that_mails_at_its_start_does_so_only_in_production_once_it_is_accepted(cluster, sites):
     with cluster.client.tcp_socket() as listener, no_failed_request(sites["comments"]) as comments:
         listener.bind((cluster.client.address, 25))
         listener.listen()
-        send = f"timeout 3 bash -c 'cat >/dev/tcp/{cluster.client.address}/25'"
-        push_isso(cluster, 3, f"if {IN_PRODUCTION}; then echo production; else echo rehearsal; fi | {send}")
+        mail = f"if {IN_PRODUCTION}; then echo production; else echo rehearsal; fi"
+        send = f"bash -c 'cat >/dev/tcp/{cluster.client.address}/25'"
+        push_isso(cluster, 3, f"until {mail} | {send}; do sleep 1; done 2>/dev/null &")
         update = follow_tags(comments)
+        select.select([listener], [], [], WAIT_S)
 
         senders = []
         listener.setblocking(False)

@@ -7,6 +7,7 @@ This is the short scenario that CI runs for each of them. The longer ones use mo
 import pytest
 
 from tests.support.apps.failover import (
+    MESH_PORT,
     cut_power_after_last_writes,
     failover_view,
     set_failover,
@@ -27,7 +28,6 @@ from tests.support.apps.updates import (
 )
 from tests.support.hosts.cluster import Cluster, running_cluster, wait_for
 from tests.support.hosts.engines import current_docker
-from tests.system.chaos.faults import MESH_PORT
 
 pytestmark = [pytest.mark.steps, pytest.mark.medium]
 
