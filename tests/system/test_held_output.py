@@ -7,6 +7,7 @@ another project's Caddy, and Isso behind `ssh -R`, through a power cut.
 
 import contextlib
 import os
+import re
 import select
 import signal
 import socket
@@ -225,6 +226,14 @@ def test_every_way_carries_numbers(cluster, held, control, owner):
         project.wait_for_numbers()
 
 
+def test_status_shows_how_long_the_output_of_each_held_service_waits(cluster, held, control):
+    def waiting_services():
+        return set(re.findall(r"(\S+): output waits \d", cluster.orca("status").out))
+
+    wait_for(lambda: waiting_services() >= {"held/announcer", "held/relay"}, "both services are listed")
+    assert [service for service in waiting_services() if not service.startswith("held/")] == []
+
+
 def test_caller_from_another_project_keeps_its_address(cluster, held):
     callers = cluster.replicas(held.callers)
     assert len(callers) == len(cluster.hosts)
@@ -234,8 +243,9 @@ def test_caller_from_another_project_keeps_its_address(cluster, held):
             assert body_of(link, "/caller-address") == link.getsockname()[0], caller.host.name
 
 
-@pytest.mark.parametrize("damage", [kill_gates, kill_daemons_and_gates, flush_ruleset, restore_earlier_rules])
+@pytest.mark.parametrize("damage", [flush_ruleset, restore_earlier_rules, kill_gates, kill_daemons_and_gates])
 def test_damage_to_the_hold_leaks_nothing_and_output_resumes(cluster, held, control, owner, damage):
+    """The last round also shows that the rules which drop packets have returned after the first."""
     with cut_off_from_daemons(cluster, owner):
         cut_at = now()
         damage(cluster, owner)
