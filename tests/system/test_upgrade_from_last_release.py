@@ -9,11 +9,14 @@ journals, held ports or single sign-on.
 """
 
 import contextlib
+import select
+import socket
 
 import pytest
 
 from orca.version import VERSION
 from tests.support.apps.failover import (
+    cut_off_from_daemons,
     cut_power_after_last_writes,
     failover_view,
     set_failover,
@@ -26,7 +29,8 @@ from tests.support.apps.writers import Redis
 from tests.support.hosts.all_stop_upgrade import start_upgraded
 from tests.support.hosts.cluster import running_cluster, wait_for
 from tests.support.hosts.engines import current_docker
-from tests.support.hosts.network import entered
+from tests.support.hosts.host import WAIT_S
+from tests.support.hosts.network import entered, socket_in
 from tests.support.hosts.releases import (
     LAST_RELEASE,
     RELEASE_0_3,
@@ -292,6 +296,23 @@ def test_upgrade_of_the_remaining_nodes_loses_no_acknowledged_write(commit, clus
 
     with comments.visitors:
         wait_for(lambda: any(map(has_journal, cluster.hosts)), "a standby confirms from its journal")
+
+
+@pytest.mark.long
+def test_calls_of_containers_from_before_the_upgrade_wait_for_a_standby(cluster, comments):
+    owner = wait_for_protection(comments)
+    (container,) = owner.container_ids("comments/isso")
+    with socket_in(f"/run/netns/{cluster.client.name}", socket.SOCK_DGRAM) as receiver:
+        receiver.bind((cluster.client.address, 7000))
+        write_and_call = f"touch /db/called; echo saved >/dev/udp/{cluster.client.address}/7000"
+        with cut_off_from_daemons(cluster, owner):
+            owner.docker("exec", container, "bash", "-ec", write_and_call)
+            readable, _, _ = select.select([receiver], [], [], 2)
+
+        assert readable == []
+        receiver.settimeout(WAIT_S)
+        assert receiver.recv(100) == b"saved\n"
+    cluster.wait_for_members()
 
 
 def test_history_of_the_last_release_is_restored_and_the_restore_is_undone(comments, before_deploy):
