@@ -47,7 +47,7 @@ class ExemptNames:
 
     def _wanted(self) -> dict[tuple[ServiceId, str], AllocationId]:
         state = self._state()
-        wanted = {}
+        wanted: dict[tuple[ServiceId, str], AllocationId] = {}
         for allocation in state.allocation_table.of_node(self._own).values():
             if (record := state.services.get(allocation.service)) is not None:
                 wanted |= {(record.id, name): allocation.id for name in exempt_names(record.spec)}
