@@ -24,6 +24,7 @@ from consensus.state.cluster import ClusterState
 from consensus.state.commands import base
 from consensus.state.commands.base import CommandStruct
 from consensus.state.commands.services_and_plans import PutServices
+from consensus.state.commands.updates import BeginUpdate
 from orca.errors import NotAvailableError
 from orca.model.compatibility.fields import fields_of, used_fields
 from orca.model.ids import NodeId
@@ -32,8 +33,9 @@ from orca.model.ids import NodeId
 def schema_of(command: CommandStruct) -> int:
     """Return the oldest schema in which `command` may be proposed."""
     needed = command.since
-    if isinstance(command, PutServices):
-        for entry in command.entries:
+    release = command.release if isinstance(command, BeginUpdate) else command
+    if isinstance(release, PutServices):
+        for entry in release.entries:
             needed = max([needed, *(field.since.schema for field in used_fields(entry.spec))])
     if not command.fields_since:
         return needed

@@ -197,7 +197,7 @@ LIMITS: Final = (
             AskSpec: "headers",
             RedirectSpec: "to is_permanent keeps_path",
             IngressSpec: "queue_timeout_s queue_max https rules protocol proxy_protocol pages balance slow_start_s "
-            "copy_max has_breaker unheld_ports tunnel",
+            "copy_max has_breaker unheld_ports unheld_calls tunnel",
             RelayedPort: "port",
         },
     ),

@@ -9,8 +9,6 @@ from collections.abc import Collection, Iterator, Sequence
 from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
-from consensus.state.service_table import asks_for_failover
-from orca.model.held_calls import acts_as_tunnel, network_members, open_networks, wants_held_calls
 from orca.model.ids import ProjectName, ServiceId, display_name, service_id
 from orca.model.image_pin import pin_of, with_pin
 from orca.model.node import NodeFacts
@@ -101,27 +99,16 @@ def _has_append_only_file(state: ClusterState, service: ServiceId) -> bool:
     return record.spec.has_append_only_file
 
 
-def with_held_calls(state: ClusterState, specs: tuple[ServiceSpec, ...]) -> tuple[ServiceSpec, ...]:
-    """Mark the tunnels of the projects that fail over, and the services whose replies to clients' calls are held.
-
-    A service is marked even if no client is on its networks yet, because another project can join those at any time.
-    """
-    after = {record.id: record.spec for record in state.service_table.where(asks_for_failover)}
-    after.update((spec.id, spec) for spec in specs)
-    projects = {spec.project for spec in after.values() if spec.fails_over}
-    marked = (replace(spec, is_tunnel=spec.project in projects and acts_as_tunnel(spec)) for spec in specs)
-    return tuple(replace(spec, holds_calls=wants_held_calls(spec)) for spec in marked)
-
-
-def _specs_after(state: ClusterState, deployed: Sequence[ServiceSpec]) -> Collection[ServiceSpec]:
-    specs = {record.id: record.spec for record in state.services.values()}
-    specs.update((spec.id, spec) for spec in deployed)
-    return specs.values()
+def with_stored_marks(state: ClusterState, spec: ServiceSpec) -> ServiceSpec:
+    """Keep the unused marks that a release before 0.7.0 has stored, so that the same file makes no new revision."""
+    record = state.services.get(spec.id)
+    if record is None:
+        return spec
+    return replace(spec, holds_calls=record.spec.holds_calls, is_tunnel=record.spec.is_tunnel)
 
 
 def adaptation_notes(state: ClusterState, specs: Sequence[ServiceSpec]) -> Iterator[str]:
     """Describe the adaptations that begin or end with this deploy."""
-    yield from _held_call_notes(state, specs)
     for spec in specs:
         name = display_name(spec.id)
         record = state.services.get(spec.id)
@@ -149,28 +136,4 @@ def adaptation_notes(state: ClusterState, specs: Sequence[ServiceSpec]) -> Itera
             yield (
                 f"{name} writes each change to an append-only file before it replies, unless its configuration file "
                 "turns persistence off. It keeps the data that it has"
-            )
-
-
-def _held_call_notes(state: ClusterState, specs: Sequence[ServiceSpec]) -> Iterator[str]:
-    if not any(spec.is_tunnel or spec.holds_calls for spec in specs):
-        return
-
-    members_before = network_members(record.spec for record in state.services.values())
-    members = network_members(_specs_after(state, specs))
-    for spec in specs:
-        name = display_name(spec.id)
-        record = state.services.get(spec.id)
-        before = spec.as_written() if record is None else record.spec
-
-        if spec.is_tunnel and not before.is_tunnel:
-            reason = "as `ingress.tunnel` says" if spec.ingress.tunnel else "unless you set `ingress.tunnel: false`"
-            yield f"{name} is treated as a connector whose calls are those of clients, {reason}"
-
-        held_before = open_networks(before, members_before) if before.holds_calls else {}
-        if spec.holds_calls and (added := open_networks(spec, members).keys() - held_before.keys()):
-            yield (
-                f"the replies of {name} to other projects and connectors on network {', '.join(sorted(added))} "
-                "wait for a standby. Their open connections are reset once, and new ones come from a network's gateway "
-                "address"
             )

@@ -14,7 +14,7 @@ from orca.model.wording import Condition, Remark
 
 FAILOVER_SETTING: Final = "`x-orca: {failover: true}`"
 HISTORY_SETTING: Final = "`x-orca: {history: true}`"
-UNCONFIRMED_WRITES: Final = "unconfirmed writes (workers, output that is not held)"
+UNCONFIRMED_WRITES: Final = "unconfirmed writes (not followed by held output)"
 
 
 class FailoverState(OpenEnum):

@@ -1,10 +1,11 @@
 """Per-service settings of the ingress proxy."""
 
 import enum
-from typing import Final
+from typing import Annotated, Final
 
 import msgspec
 
+from orca.model.compatibility.fields import Since
 from orca.model.route_rules import NO_RULES, RouteRules
 
 
@@ -63,9 +64,11 @@ class IngressSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
     `acme`, the public CA issues one. `rules` apply to every route without its own.
 
     `tcp` and `udp` forward raw ports. `passes_tls` forwards TLS for the service's domains without terminating it.
-    `proxy_protocol` is the PROXY protocol version (1 or 2; 0 is off) sent on forwarded connections. With `failover`,
-    the output on published and `tcp` ports waits for a standby, except on the `unheld_ports` of the host. `tunnel` says
-    whether the service brings clients in by dialing out; None leaves that to its image.
+    `proxy_protocol` is the PROXY protocol version (1 or 2; 0 is off) sent on forwarded connections.
+
+    With `failover`, all output waits for a standby, except the replies on the `unheld_ports` of the host, and the calls
+    to `unheld_calls` (`orca.model.unheld_calls`). A service that is a `tunnel` brings clients in by dialing out, so its
+    project's updates are not rehearsed.
 
     `pages` are custom HTML pages, by status code or `maintenance`. `balance` is the load balancing policy. A newly
     ready replica ramps up to its full share over `slow_start_s`. During a canary or blue-green rollout, requests with
@@ -94,7 +97,7 @@ class IngressSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
     preview_header: str = ""
     unheld_ports: tuple[int, ...] = ()
     tunnel: bool | None = None
-    unheld_calls: tuple[str, ...] = ()
+    unheld_calls: Annotated[tuple[str, ...], Since(8)] = ()
 
 
 _PRIVATE_SUFFIXES: Final = ("localhost", "local", "internal", "lan", "home.arpa", "invalid", "onion")

@@ -100,7 +100,7 @@ def job_of(base: ServiceSpec, name: ServiceName, labels: dict[str, str]) -> Serv
         internal=False,
         restart=RestartSpec(policy=RestartPolicy.NEVER) if is_service else base.restart,
         drain_timeout_s=0.0,
-        ingress=IngressSpec(),
+        ingress=IngressSpec(unheld_calls=base.ingress.unheld_calls),
         labels={**base.labels, **labels},
         placement=PlacementSpec(
             labels=base.placement.labels,

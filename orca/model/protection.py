@@ -9,10 +9,10 @@ from orca.model.open_enum import OpenEnum
 
 
 class ProtectionLevel(OpenEnum):
-    """Writes that no client was told about, such as a worker's, can be lost at every level."""
+    """Writes that nothing outside the project was told about can be lost at every level."""
 
     PROTECTED = "protected"
-    """A takeover can happen, and all that the app has written to its volumes before a response would survive it."""
+    """A takeover can happen, and all that the app wrote to its volumes before any output would survive it."""
     PARTIAL = "partial"
     """A takeover can happen, but some acknowledged writes, volumes or addresses would not survive it."""
     UNPROTECTED = "unprotected"
@@ -30,13 +30,16 @@ class GapKind(OpenEnum):
     HOST_TIE = "host-tie"
     """A service can run on only one node."""
     UDP = "udp"
+    """Only nodes before 0.7.0 report it."""
     HOST_NETWORK = "host-network"
     PORT = "port"
     ROUTE = "route"
     CALL = "call"
-    """The replies to another project or to a tunnel are not held."""
+    """The replies to other projects are not held, or a host cannot hold all output."""
+    OUTGOING = "outgoing"
+    """Outgoing calls are exempt from holding."""
     WAY_IN = "way-in"
-    """Any clients arrive by a way that Orca does not see."""
+    """Only nodes before 0.7.0 report it."""
     DOCKER_SOCKET = "docker-socket"
     MEMORY = "memory"
     """A server acknowledges writes that it has only in its memory."""

@@ -453,8 +453,8 @@ class ServiceSpec(_Value, frozen=True):
 
     The cluster fills in four fields at a deploy, and ignores them in requests. `relayed_ports` are the published TCP
     ports that the ingress serves instead of the replica's runtime. A Redis that `has_append_only_file` is started so
-    that it writes each change before it replies. If a service `holds_calls`, its replies to other projects wait for a
-    standby, and so do those to a service of its own project that `is_tunnel`.
+    that it writes each change before it replies. `holds_calls` and `is_tunnel` have no effect: they remain because
+    releases before 0.7.0 have stored them.
     """
 
     name: ServiceName

@@ -6,12 +6,14 @@ from typing import Final
 from orca.model.ids import ServiceName
 from orca.model.ingress import Balance, CopyProtocol, HttpsMode, IngressSpec, RelayedPort, TlsSpec
 from orca.model.spec import ServiceSpec
+from orca.model.unheld_calls import ALL_CALLS, parse_callee
 from orca.specs.error_collector import Fault, shown
 from orca.specs.ports import read_port_range
 from orca.specs.reader_types import Context
 from orca.specs.route_rules import RULE_KEYS, header_faults, read_rules
 from orca.specs.secret_files import secret_or_file
 from orca.specs.typed_cursor import Item, Section
+from orca.specs.value_checks import ENTRIES_MAX
 
 _WORDS: Final = ("acme", "passthrough")
 _PORT_ALLOWED: Final = '5432, or "6380:6379" to forward to a different replica port'
@@ -21,6 +23,11 @@ _ALLOWED: Final = (
 _KEYS: Final = (
     *("queue_timeout", "queue_max", "https", "tls", "tcp", "udp", "proxy_protocol", "protocol", "tunnel"),
     *("pages", "balance", "slow_start", "preview_header", "replica_requests_max", "breaker", "unheld_ports"),
+    "unheld_calls",
+)
+_CALLEE_ALLOWED: Final = (
+    'a host, an address or a range, with an optional port, such as "db.example.com:5432", "192.0.2.0/24" or '
+    '"[2001:db8::1]:5432"'
 )
 PAGE_KINDS: Final = ("401", "403", "413", "429", "502", "503", "504", "maintenance")
 PAGE_BYTES_MAX: Final = 16 * 1024
@@ -41,6 +48,7 @@ def read_ingress(item: Item | None, origins: dict[str, Item], service: ServiceNa
         ("copy_max", "replica_requests_max"),
         ("preview_header", "preview_header"),
         ("unheld_ports", "unheld_ports"),
+        ("unheld_calls", "unheld_calls"),
     ):
         if (entry := table.get(key)) is not None:
             origins[f"ingress.{field}"] = entry
@@ -68,6 +76,7 @@ def read_ingress(item: Item | None, origins: dict[str, Item], service: ServiceNa
         has_breaker=table.read("breaker", Item.boolean, default.has_breaker),
         preview_header=table.read("preview_header", Item.filled_text, "").lower(),
         unheld_ports=table.read("unheld_ports", _read_port_numbers, default.unheld_ports),
+        unheld_calls=table.read("unheld_calls", lambda one: _read_callees(one, origins), default.unheld_calls),
         tunnel=table.read("tunnel", Item.boolean, default.tunnel),
         rules=read_rules(table, origins, "ingress.rules", default.rules, service, context),
     )
@@ -91,6 +100,42 @@ def _read_ports(item: Item, origins: dict[str, Item], protocol: str) -> tuple[Re
 def _read_port_numbers(item: Item) -> tuple[int, ...]:
     numbers = (entry.integer() for entry in item.items_or_one())
     return tuple(number for number in numbers if number is not None)
+
+
+def _read_callees(item: Item, origins: dict[str, Item]) -> tuple[str, ...]:
+    """Read `true`, `false`, a destination or a list of destinations."""
+    if item.is_true:
+        return (ALL_CALLS,)
+    if item.is_false:
+        return ()
+
+    callees: list[str] = []
+    for entry in item.items_or_one():
+        if entry.is_true or entry.is_false:  # in YAML, it would pass for the name of a host
+            entry.refuse("a list cannot contain true or false", "`true` without a list, or a list of destinations")
+        elif (text := entry.filled_text()) is not None:
+            origins[f"ingress.unheld_calls[{len(callees)}]"] = entry
+            callees.append(text.strip())
+    return tuple(callees)
+
+
+def find_unheld_call_faults(spec: ServiceSpec) -> Iterator[Fault]:
+    """Validate the destinations whose calls do not wait for a standby."""
+    callees = spec.ingress.unheld_calls
+    if callees == (ALL_CALLS,):
+        return
+    if len(callees) > ENTRIES_MAX:
+        yield Fault("ingress.unheld_calls", f"{len(callees)} destinations are too many", f"at most {ENTRIES_MAX}")
+        return
+
+    for index, callee in enumerate(callees):
+        path = f"ingress.unheld_calls[{index}]"
+        if "://" in callee:  # it is not shown, because a database's URL has its password
+            yield Fault(path, "a destination cannot be a URL", _CALLEE_ALLOWED)
+        elif "*" in callee:
+            yield Fault(path, f"{shown(callee)} has a wildcard", f"`true` for all calls, or {_CALLEE_ALLOWED}")
+        elif parse_callee(callee) is None:
+            yield Fault(path, f"invalid destination {shown(callee)}", _CALLEE_ALLOWED)
 
 
 def _read_pages(item: Item, context: Context) -> dict[str, str]:

@@ -43,6 +43,7 @@ from orca.model.spec import (
     ServiceSpec,
     WasmModule,
 )
+from orca.model.unheld_calls import ALL_CALLS
 from orca.model.units import parse_duration_s
 from orca.model.updates.setting import UpdateSetting
 from orca.specs.container_options import given_options
@@ -279,6 +280,8 @@ def _ingress(ingress: IngressSpec) -> Table:
         table["tls"] = "acme" if ingress.acme else "passthrough"
     if ingress.proxy_protocol:
         table["proxy_protocol"] = f"v{ingress.proxy_protocol}"
+    if ingress.unheld_calls == (ALL_CALLS,):
+        table["unheld_calls"] = True
     if ingress.pages:
         table["pages"] = {kind: {"text": page} for kind, page in ingress.pages.items()}
     return table

@@ -33,7 +33,7 @@ from orca.specs.container_options import find_option_faults
 from orca.specs.cron_schedule import find_schedule_faults
 from orca.specs.error_collector import Fault, shown
 from orca.specs.failover_setting import find_failover_faults
-from orca.specs.ingress import find_page_faults
+from orca.specs.ingress import find_page_faults, find_unheld_call_faults
 from orca.specs.mount_options import find_mount_option_faults
 from orca.specs.network_options import find_network_faults
 from orca.specs.placement import find_placement_faults
@@ -75,6 +75,7 @@ def find_limit_faults(spec: ServiceSpec) -> Iterator[Fault]:
         _routes,
         find_rule_faults,
         find_page_faults,
+        find_unheld_call_faults,
         _probes,
         find_healthcheck_faults,
         _env_and_labels,

@@ -1,23 +1,21 @@
-"""Find the calls from other projects and from tunnels whose replies are not held. No I/O."""
+"""Find the output that is not held because of the rest of the cluster: its hosts, and its other projects. No I/O."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
-from consensus.scheduler.failover.service_gaps import DEPLOY_AGAIN, TURN_ON
+from consensus.scheduler.failover.service_gaps import TURN_ON
 from consensus.state.cluster import ClusterState
-from orca.model.connectivity import definition_of, joined_namespaces, network_id, network_of
-from orca.model.held_calls import acts_as_tunnel, needs_held_calls, network_members, open_networks, wants_held_calls
+from orca.model.connectivity import network_id
 from orca.model.ids import NodeId
 from orca.model.job_derivation import is_run
 from orca.model.node import NodeFacts
 from orca.model.protection import GapKind, ProtectionGap
+from orca.model.replication import replicates_itself
+from orca.model.shared_networks import network_members, shared_networks
 from orca.model.spec import RuntimeKind, ServiceSpec
+from orca.release import version_numbers
 
-_NO_WAY_IN: Final = ProtectionGap(
-    kind=GapKind.WAY_IN,
-    problem="Orca sees no way in for clients, so no reply waits for a standby",
-    fix="add a route or a published port, or set `ingress.tunnel: true` on the service that brings clients in",
-)
+_HOLDS_ALL_OUTPUT_SINCE: Final = version_numbers("0.7.0")
 
 
 class CallGaps:
@@ -30,87 +28,64 @@ class CallGaps:
 
     def of_project(self, specs: Sequence[ServiceSpec]) -> Iterator[ProtectionGap]:
         """Yield the gaps of the project that consists of `specs`."""
-        specs = [spec for spec in specs if not is_run(spec)]
-        tunnels = [spec for spec in specs if spec.is_tunnel or acts_as_tunnel(spec)]
-        for tunnel in tunnels:
-            yield from _tunnel_gaps(tunnel, [spec for spec in specs if spec not in tunnels])
+        specs = [spec for spec in specs if not replicates_itself(spec)]
+        for spec in specs:
+            yield from self._opt_out_gaps(spec)
 
-        for spec in filter(needs_held_calls, specs):
-            for identity, network in open_networks(spec, self._members).items():
-                problem = f"the replies of {spec.name} to clients on network {identity} are not held"
-                if fix := _spec_fix(spec, network):
-                    yield ProtectionGap(kind=GapKind.CALL, problem=problem, fix=fix)
-                elif spec.runtime is RuntimeKind.DOCKER:  # no call reaches a WebAssembly guest without passing Orca
-                    for node, reason in self._node_obstacles(spec, identity):
-                        fix = f"change that on {node}, or use a route or a published port instead"
-                        yield ProtectionGap(kind=GapKind.CALL, problem=f"{problem} on {node}: {reason}", fix=fix)
+        hosts = self._hosts_of(specs)
+        # A route's responses are held by the node that the client chose, which can be any.
+        has_routes = any(spec.routes for spec in specs)
+        yield from _release_gaps(list(self._nodes.values()) if has_routes else hosts)
 
-        yield from self._private_network_gaps([spec for spec in specs if wants_held_calls(spec)])
+        # The daemon itself holds what a WebAssembly guest sends.
+        containers = [spec for spec in specs if spec.runtime is RuntimeKind.DOCKER]
+        if containers:
+            yield from _packet_gaps(hosts, containers)
 
-        # Each way in that is not held has a gap of its own.
-        if not any(self._has_way_in(spec) for spec in specs):
-            yield _NO_WAY_IN
+    def _opt_out_gaps(self, spec: ServiceSpec) -> Iterator[ProtectionGap]:
+        if spec.fails_over or is_run(spec) or spec.schedule is not None:
+            return
+        for network in shared_networks(spec, self._members):
+            problem = f"the replies of {spec.name} to clients on network {network} are not held"
+            yield ProtectionGap(kind=GapKind.CALL, problem=problem, fix=TURN_ON)
 
-    def _private_network_gaps(self, specs: Sequence[ServiceSpec]) -> Iterator[ProtectionGap]:
-        """No call is held on a network that only the project should use, but anyone can attach a container to it."""
-        private = {network_id(spec, network) for spec in specs for network in spec.networks}
-        private.difference_update(identity for spec in specs for identity in open_networks(spec, self._members))
-        for facts in self._nodes.values():
-            for identity in sorted(private.intersection(facts.unheld_networks)):
-                reason = facts.unheld_networks[identity]
-                yield ProtectionGap(
-                    kind=GapKind.CALL,
-                    problem=f"the replies on network {identity} are not held on {facts.name}: {reason}",
-                    fix="give the network a `name` of its own, and attach the container to that network instead",
-                )
-
-    def _has_way_in(self, spec: ServiceSpec) -> bool:
-        has_route = any(route.redirect is None for route in spec.routes)
-        has_port = any(port.host_port is not None for port in spec.ports)
-        if has_route or has_port or spec.ingress.tcp or spec.ingress.udp or network_of(spec).mode == "host":
-            return True
-        if acts_as_tunnel(spec) and not spec.is_tunnel:
-            return True
-        return not spec.is_tunnel and bool(open_networks(spec, self._members))
-
-    def _node_obstacles(self, spec: ServiceSpec, network: str) -> Iterator[tuple[str, str]]:
-        """Yield each node that is on `network` or may take over, but cannot redirect calls, with its reason."""
-        state = self._state
-        group = state.failover.get(spec.project)
-        for node, facts in self._nodes.items():
-            reason = facts.hold_problem or facts.unheld_networks.get(network)
-            if not reason:
-                continue
-
-            services = {allocation.service for allocation in state.allocation_table.of_node(node).values()}
-            is_on_network = any(member.id in services for member in self._members[network])
-            if is_on_network or (group is not None and node in group.members):
-                yield facts.name, reason
+    def _hosts_of(self, specs: Sequence[ServiceSpec]) -> list[NodeFacts]:
+        """Return the live nodes that run one of `specs`, or could take over."""
+        nodes: set[NodeId] = set()
+        for spec in specs:
+            nodes.update(replica.node for replica in self._state.allocation_table.of_service(spec.id).values())
+            if (group := self._state.failover.get(spec.project)) is not None:
+                nodes.update(group.members)
+        return [facts for node, facts in self._nodes.items() if node in nodes]
 
 
-def _tunnel_gaps(tunnel: ServiceSpec, apps: Sequence[ServiceSpec]) -> Iterator[ProtectionGap]:
-    """The rules see only the calls that cross the bridge of a network."""
-    problem = f"the replies through the connector {tunnel.name} are not held"
-    shares_namespace = _namespace_of(tunnel) in map(_namespace_of, apps)
-    if shares_namespace or network_of(tunnel).mode in {"host", "bridge"}:
+def _release_gaps(hosts: Sequence[NodeFacts]) -> Iterator[ProtectionGap]:
+    names = []
+    for facts in hosts:
+        version = version_numbers(facts.version)
+        if version and version < _HOLDS_ALL_OUTPUT_SINCE and not facts.is_witness:
+            names.append(facts.name)
+    if names:
+        problem = f"not all output is held on {', '.join(sorted(names))}, where Orca is older than 0.7.0"
+        yield ProtectionGap(kind=GapKind.CALL, problem=problem, fix="run `orca upgrade`")
+
+
+def _packet_gaps(hosts: Sequence[NodeFacts], containers: Sequence[ServiceSpec]) -> Iterator[ProtectionGap]:
+    """Yield a gap for each reason why `hosts` cannot hold packets. Hosts with the same reason share one."""
+    networks = {network_id(spec, network) for spec in containers for network in spec.networks}
+    names_by_cause: dict[tuple[str, str], list[str]] = {}
+    for facts in sorted(hosts, key=lambda facts: facts.name):
+        if facts.hold_problem:
+            names_by_cause.setdefault(("packets", facts.hold_problem), []).append(facts.name)
+            continue
+        for network in sorted(networks.intersection(facts.unheld_networks)):
+            cause = (f"packets on network {network}", facts.unheld_networks[network])
+            names_by_cause.setdefault(cause, []).append(facts.name)
+
+    for (packets, reason), names in names_by_cause.items():
+        where = ", ".join(names)
         yield ProtectionGap(
             kind=GapKind.CALL,
-            problem=f"{problem}, because it shares the network of {'an app' if shares_namespace else 'its host'}",
-            fix="remove `network_mode`, and let the connector call the app by its service name",
+            problem=f"{packets} that leave the project are not held on {where}: {reason}",
+            fix=f"change that on {where}",
         )
-    elif not tunnel.is_tunnel:
-        yield ProtectionGap(kind=GapKind.CALL, problem=problem, fix=DEPLOY_AGAIN)
-
-
-def _namespace_of(spec: ServiceSpec) -> str:
-    return joined_namespaces(spec).get("network", spec.name)
-
-
-def _spec_fix(spec: ServiceSpec, network: str) -> str:
-    if not spec.fails_over:
-        return TURN_ON
-    if not wants_held_calls(spec):
-        return "do not set `ingress.hold` to false"
-    if definition_of(spec, network).enable_ipv6:
-        return "create the network again without `enable_ipv6`, because only IPv4 is held"
-    return "" if spec.holds_calls else DEPLOY_AGAIN

@@ -1,4 +1,4 @@
-"""Find the ways in which a service can acknowledge a write that no standby has. No I/O."""
+"""Find the ways in which a service can announce a write that no standby has. No I/O."""
 
 import re
 from collections.abc import Iterator
@@ -7,17 +7,20 @@ from typing import Final
 from consensus.state.host_ties import uses_engine_socket
 from orca.model.connectivity import definition_of, is_isolated, network_of
 from orca.model.ids import display_name
+from orca.model.job_derivation import is_run
 from orca.model.protection import GapKind, ProtectionGap
 from orca.model.published_ports import can_relay, describe_ports, has_opted_out, loopback_hosts
 from orca.model.redis_server import can_get_append_only_file, is_dragonfly, replies_from_memory
 from orca.model.replication import replicates_itself
-from orca.model.spec import ContainerImage, PortSpec, Protocol, ServiceSpec
+from orca.model.spec import ContainerImage, PortSpec, RuntimeKind, ServiceSpec
 from orca.model.storage import local_volumes
 from orca.model.tested_apps import known_app
+from orca.model.unheld_calls import ALL_CALLS
 
 TURN_ON: Final = "remove `failover: false` from the service"
 DEPLOY_AGAIN: Final = "deploy again"
 OPT_IN: Final = "remove it from `ingress.unheld_ports`, and do not set `ingress.hold` to false"
+_CALLEES_SHOWN: Final = 3
 _DELAYED_COMMIT: Final = re.compile(r"synchronous[_-]commit=off|innodb[_-]flush[_-]log[_-]at[_-]trx[_-]commit=0")
 
 
@@ -26,8 +29,8 @@ def service_gaps(spec: ServiceSpec) -> Iterator[ProtectionGap]:
     if replicates_itself(spec):  # it acknowledges a write only once its own standby has it
         return
     yield from _network_gaps(spec)
-    yield from _port_gaps(spec)
-    yield from _route_gaps(spec)
+    yield from _reply_gaps(spec)
+    yield from _outgoing_gaps(spec)
 
     if uses_engine_socket(spec):
         yield ProtectionGap(
@@ -44,39 +47,64 @@ def service_gaps(spec: ServiceSpec) -> Iterator[ProtectionGap]:
 
 
 def _network_gaps(spec: ServiceSpec) -> Iterator[ProtectionGap]:
-    if network_of(spec).mode == "host":
+    """Packets are held where they leave the bridge of one of the project's networks."""
+    mode = network_of(spec).mode
+    if mode == "host":
         yield ProtectionGap(
             kind=GapKind.HOST_NETWORK,
             problem=f"{spec.name} uses the host's network, where its output is not held",
             fix="replace `network_mode: host` with `ports`",
         )
+    elif mode == "bridge":
+        yield ProtectionGap(
+            kind=GapKind.HOST_NETWORK,
+            problem=f"{spec.name} uses Docker's default network, where its output is not held",
+            fix="remove `network_mode: bridge`",
+        )
+
     for network in spec.networks:
-        if definition_of(spec, network).driver in {"macvlan", "ipvlan"}:
+        driver = definition_of(spec, network).driver
+        if driver in {"macvlan", "ipvlan"}:
             yield ProtectionGap(
                 kind=GapKind.HOST_NETWORK,
-                problem=f"output to clients outside the project on network {network}, such as a proxy, is not held",
-                fix="let them use a route or a published port, and leave that network",
+                problem=f"output on the {driver} network {network} is not held",
+                fix="let clients use a route or a published port, and leave that network",
             )
 
 
+def _reply_gaps(spec: ServiceSpec) -> list[ProtectionGap]:
+    gaps = [*_port_gaps(spec), *_route_gaps(spec)]
+    if spec.fails_over and spec.ingress.rules.hold == ():
+        problem = f"the replies of {spec.name} to other projects and to its host are not held"
+        gaps.append(ProtectionGap(kind=GapKind.CALL, problem=problem, fix="do not set `ingress.hold` to false"))
+    return gaps
+
+
+def _outgoing_gaps(spec: ServiceSpec) -> Iterator[ProtectionGap]:
+    callees = spec.ingress.unheld_calls
+    if not callees or is_run(spec):  # a run has the setting of its service
+        return
+
+    if ALL_CALLS in callees:
+        problem = f"the outgoing calls of {spec.name} are not held"
+    else:
+        more = f" and {len(callees) - _CALLEES_SHOWN} more" if len(callees) > _CALLEES_SHOWN else ""
+        problem = f"the calls of {spec.name} to {', '.join(callees[:_CALLEES_SHOWN])}{more} are not held"
+    yield ProtectionGap(kind=GapKind.OUTGOING, problem=problem, fix="remove `ingress.unheld_calls`")
+
+
 def _port_gaps(spec: ServiceSpec) -> Iterator[ProtectionGap]:
-    udp_ports = [relayed.listen for relayed in spec.ingress.udp]
-    tcp_ports_by_fix: dict[str, list[int]] = {}
+    ports_by_fix: dict[str, list[int]] = {}
     for port in spec.ports:
         if port.host_port is None or is_isolated(spec):
             continue
-        if port.protocol is Protocol.UDP:
-            udp_ports.append(port.host_port)
-        elif fix := _opt_out_fix(spec, port.host_port) or _publishing_fix(spec, port):
-            tcp_ports_by_fix.setdefault(fix, []).append(port.host_port)
-    for relayed in spec.ingress.tcp:
+        if fix := _opt_out_fix(spec, port.host_port) or _publishing_fix(spec, port):
+            ports_by_fix.setdefault(fix, []).append(port.host_port)
+    for relayed in (*spec.ingress.tcp, *spec.ingress.udp):
         if fix := _opt_out_fix(spec, relayed.listen):
-            tcp_ports_by_fix.setdefault(fix, []).append(relayed.listen)
+            ports_by_fix.setdefault(fix, []).append(relayed.listen)
 
-    if udp_ports:
-        problem = f"the output of {spec.name} on UDP {describe_ports(udp_ports)} is not held"
-        yield ProtectionGap(kind=GapKind.UDP, problem=problem, fix="have clients write over TCP, and remove the port")
-    for fix, numbers in tcp_ports_by_fix.items():
+    for fix, numbers in ports_by_fix.items():
         problem = f"the output of {spec.name} on {describe_ports(numbers)} is not held"
         yield ProtectionGap(kind=GapKind.PORT, problem=problem, fix=fix)
 
@@ -88,11 +116,12 @@ def _opt_out_fix(spec: ServiceSpec, listen: int) -> str:
 
 
 def _publishing_fix(spec: ServiceSpec, port: PortSpec) -> str:
-    if spec.is_relayed(port):
+    """A container's packets are held at any port. A WebAssembly guest's port is held only if the ingress serves it."""
+    if spec.runtime is RuntimeKind.DOCKER or spec.is_relayed(port):
         return ""
     if fix := relay_obstacle(spec, port):
         return fix
-    condition = "once every node runs as root and leaves the port free"
+    condition = "once every node leaves the port free"
     if port.host_port is not None and loopback_hosts(spec, port.host_port):
         return f"{condition}, run `orca stop {display_name(spec.id)}` and deploy again"
     return f"deploy again {condition}"

@@ -6,9 +6,10 @@ from consensus.state.cluster import ClusterState
 from consensus.state.records import RevisionRecord, ServiceRecord
 from consensus.state.secret_pins import pins_of, replica_pins
 from orca.model.core_api_view import RolloutState
-from orca.model.held_calls import wants_held_calls
+from orca.model.job_derivation import is_run
 from orca.model.published_ports import can_relay, is_on_every_address, loopback_relays_of, wants_relay
 from orca.model.redis_server import can_get_append_only_file
+from orca.model.replication import replicates_itself
 from orca.model.spec import ServiceSpec, template_hash
 
 
@@ -20,14 +21,14 @@ def with_present_failover(state: ClusterState, record: ServiceRecord, target: Re
 
 
 def with_present_adaptations(state: ClusterState, record: ServiceRecord, target: RevisionRecord) -> RevisionRecord:
-    """Keep the held calls and ports and the append-only file, although `target` was deployed without them.
+    """Keep the held ports and the append-only file, although `target` was deployed without them.
 
     They are taken from the last revision that has worked. In a later one, they may be the reason for the rollback.
     The present `updates` stays too, because only a deploy may turn it on or off.
     """
     target = replace(target, spec=replace(target.spec, updates=record.spec.updates))
     proven = record.current if record.rollout.state is RolloutState.COMPLETED else record.base or record.current
-    target = replace(target, spec=_holding_calls_like(proven.spec, target.spec))
+    target = replace(target, spec=_marked_like(proven.spec, target.spec))
     spec = _adapted_like(proven.spec, target.spec)
     if spec == target.spec:
         return target
@@ -40,11 +41,15 @@ def with_present_adaptations(state: ClusterState, record: ServiceRecord, target:
     return replace(target, spec=spec, template=f"{digest}+a{record.current.revision + 1}")
 
 
-def _holding_calls_like(present: ServiceSpec, earlier: ServiceSpec) -> ServiceSpec:
-    # The image is not consulted: nodes of different releases know different tunnels, and must get the same result.
+def _marked_like(present: ServiceSpec, earlier: ServiceSpec) -> ServiceSpec:
+    """Carry over the marks that releases before 0.7.0 set. Their log entries must keep the effect that they had."""
     if present.is_tunnel and earlier.ingress.tunnel is not False:
         earlier = replace(earlier, is_tunnel=True)
-    return replace(earlier, holds_calls=(present.holds_calls or earlier.holds_calls) and wants_held_calls(earlier))
+
+    has_opted_out = not earlier.fails_over or earlier.ingress.rules.hold == ()
+    is_exempt = earlier.is_tunnel or replicates_itself(earlier) or is_run(earlier) or earlier.schedule is not None
+    is_marked = present.holds_calls or earlier.holds_calls
+    return replace(earlier, holds_calls=is_marked and not has_opted_out and not is_exempt)
 
 
 def _adapted_like(present: ServiceSpec, earlier: ServiceSpec) -> ServiceSpec:

@@ -24,9 +24,9 @@ from consensus.state.former_services import former_services_of
 from consensus.state.handlers.results_and_validation import CommandRejected
 from consensus.state.releases import services_of
 from consensus.state.update_queries import running_update, running_updates
-from orca.model.held_calls import network_members
 from orca.model.ids import ProjectName
 from orca.model.job_derivation import is_run
+from orca.model.shared_networks import network_members
 from orca.model.spec import ServiceSpec
 
 

@@ -7,10 +7,10 @@ from consensus.scheduler.failover.service_gaps import OPT_IN, relay_obstacle
 from consensus.state.cluster import ClusterState
 from consensus.state.host_ties import uses_engine_socket
 from orca.model.connectivity import definition_of, is_isolated, joined_namespaces, network_of
-from orca.model.held_calls import NetworkMembers, acts_as_tunnel, network_members, open_networks
 from orca.model.ids import NodeId, display_name
 from orca.model.node import NodeFacts
 from orca.model.published_ports import describe_ports, has_opted_out, loopback_hosts
+from orca.model.shared_networks import NetworkMembers, network_members, shared_networks
 from orca.model.spec import PortSpec, Protocol, ServiceSpec
 
 _USE_INGRESS: Final = "let clients use a route or a published port"
@@ -28,7 +28,7 @@ def gate_obstacles(state: ClusterState, nodes: Mapping[NodeId, NodeFacts], specs
     for spec in specs:
         obstacles += _port_obstacles(spec, nodes)
         obstacles += _network_obstacles(spec, outsiders)
-        if spec.is_tunnel or acts_as_tunnel(spec):
+        if spec.ingress.tunnel:
             obstacles.append(f"{spec.name} is a connector that brings clients past the ingress; {_USE_INGRESS}")
         if uses_engine_socket(spec):
             obstacles.append(f"{spec.name} can start containers through the Docker socket; remove the socket's mount")
@@ -80,7 +80,7 @@ def _network_obstacles(spec: ServiceSpec, outsiders: NetworkMembers) -> Iterator
     if mode not in {"", "none"} and "network" not in joined_namespaces(spec):
         yield f"clients reach {spec.name} directly with `network_mode: {mode}`; remove that, and {_USE_INGRESS}"
 
-    shared = open_networks(spec, outsiders).values()
+    shared = shared_networks(spec, outsiders).values()
     for network in spec.networks:
         if network in shared or definition_of(spec, network).driver in {"macvlan", "ipvlan"}:
             yield (

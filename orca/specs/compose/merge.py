@@ -151,7 +151,7 @@ _IDENTITIES: Final[dict[str, Callable[[Node], Hashable]]] = {
     **dict.fromkeys(("extra_hosts", "external_links", "group_add", "security_opt", "volumes_from"), _text),
     **dict.fromkeys(("build.extra_hosts", "build.tags"), _text),
     **{f"x-orca.{key}": _text for key in ("domain", "domains", "triggers", "allowed_hosts", "schedule.events")},
-    **{f"x-orca.ingress.{key}": _text for key in ("tcp", "udp", "allow", "deny")},
+    **{f"x-orca.ingress.{key}": _text for key in ("tcp", "udp", "allow", "deny", "unheld_calls")},
     **{f"x-orca.placement.{key}": _text for key in ("constraints", "prefer", "beside", "apart_from")},
     "tmpfs": lambda node: _text(node).partition(":")[0],
     "volumes": _target,

@@ -8,7 +8,6 @@ from consensus.verdict.views import views_with_protection
 from gossip.swim.config import ORCA
 from node.services.node_loss.report import predict_losses
 from node.services.node_loss.scenario import ClusterFacts
-from node.services.spec_adaptation import with_held_calls
 from orca.model.connectivity import network_of, with_network
 from orca.model.network_options import NetworkDefinition
 from orca.model.node import NodeAddresses
@@ -44,7 +43,7 @@ def service(path, *networks, **fields):
 
 def deploy(world, *specs):
     for project in dict.fromkeys(spec.project for spec in specs):
-        outcome = world.put(*with_held_calls(world.state, [spec for spec in specs if spec.project == project]))
+        outcome = world.put(*(spec for spec in specs if spec.project == project))
         assert not outcome.error, outcome.message
         world.run()
     return world

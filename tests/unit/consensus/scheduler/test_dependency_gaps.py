@@ -129,7 +129,7 @@ def test_dependency_whose_node_is_down_already_remains_an_exception():
 
 
 def test_plan_names_the_dependency():
-    (gap,) = plan(deploy(cluster(), POSTGRES), web(holds_calls=True)).protection.gaps
+    (gap,) = plan(deploy(cluster(), POSTGRES), web()).protection.gaps
     assert "web depends on shared/postgres" in gap.problem
 
 
@@ -137,7 +137,7 @@ def test_plan_names_the_dependency():
 def test_replicated_database_is_an_exception_only_while_no_standby_may_be_promoted(project):
     database = service(f"{project}/postgres", "databases", volume="pg", image="postgres:17", routes=())
     database = replace(database, postgres=PostgresSpec(), failover=FAILS_OVER if project == "shop" else None)
-    assert plan(cluster(), database, web(holds_calls=True)).protection.gaps == ()
+    assert plan(cluster(), database, web()).protection.gaps == ()
 
     world = deploy(cluster(), database, web())
     world.state.leftovers.clear()

@@ -28,7 +28,7 @@ def test_switchover_and_takeover_say_what_was_lost_and_raise_no_error():
     found = record(world, events, 40)
     assert found.keys() == {EventKind.FAILOVER_TOOK_OVER, EventKind.FAILOVER_DEGRADED}
     assert (
-        "from b to a: unconfirmed writes (workers, output that is not held) of the 3s"
+        "from b to a: unconfirmed writes (not followed by held output) of the 3s"
         in found[EventKind.FAILOVER_TOOK_OVER].message
     )
     assert EventKind.FAILOVER_TOOK_OVER not in record(world, FailoverEvents(), 2)

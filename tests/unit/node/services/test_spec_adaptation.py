@@ -16,8 +16,8 @@ from node.network.firewall.port_decisions import served_ports
 from node.services.spec_adaptation import (
     adaptation_notes,
     with_append_only_setting,
-    with_held_calls,
     with_relayed_ports,
+    with_stored_marks,
 )
 from orca.model.image_pin import ImagePin, with_pin
 from orca.model.node import HeldPort
@@ -112,39 +112,14 @@ def test_web_ports_are_shared_without_failover_if_docker_could_not_publish_them(
     assert relayed(world, spec, is_confined=True) == ()
 
 
-@pytest.mark.parametrize(
-    ("image", "settings", "marks"),
-    [
-        ("web:1", {}, (True, False)),
-        ("web:1", {"ingress": {"hold": False}}, (False, False)),
-        ("web:1", {"failover": False}, (False, False)),
-        ("web:1", {"schedule": "@daily"}, (False, False)),
-        ("web:1", {"ingress": {"tunnel": True}}, (False, True)),
-        ("cloudflare/cloudflared:2025.1.0", {}, (False, True)),
-        ("ghcr.io/fosrl/newt", {"failover": False}, (False, True)),
-        ("ngrok/ngrok", {"ingress": {"tunnel": False}}, (True, False)),
-        ("tailscale/golink", {}, (True, False)),
-    ],
-)
-def test_deploy_marks_held_services_and_tunnels(world, image, settings, marks):
-    written = spec_of(image=image, restart="no", **{"x-orca": settings})
-    state = world.state
-    (spec,) = with_held_calls(state, (written,))
-    assert (spec.holds_calls, spec.is_tunnel) == marks
-    assert ("treated as a connector" in "".join(adaptation_notes(state, [spec]))) == spec.is_tunnel
+@pytest.mark.parametrize("mark", ["holds_calls", "is_tunnel"])
+def test_same_file_equals_the_spec_that_an_earlier_release_has_marked(mark):
+    stored = replace(spec_of(), **{mark: True})
+    world = FailoverWorld.running(stored, schema=SCHEMA)
+    assert with_stored_marks(world.state, spec_of()) == stored
 
-    plain = replace(written, project="other", failover=None)
-    assert with_held_calls(state, (plain,)) == (plain,)
-
-
-def test_plan_names_a_held_network_once():
-    written = (spec_of(), replace(spec_of(image="frpc", volumes=[]), name="tunnel"))
-    world = FailoverWorld.running(*written, schema=SCHEMA)
-    specs = with_held_calls(world.state, written)
-    assert "on network shop_default wait for a standby" in "".join(adaptation_notes(world.state, specs))
-
-    world.put(*specs)
-    assert not list(adaptation_notes(world.state, specs))
+    new = replace(spec_of(), name="new")
+    assert with_stored_marks(world.state, new) == new
 
 
 def roll_back(world):
@@ -161,7 +136,7 @@ def restore(world):
 
 @pytest.mark.parametrize("go_back", [roll_back, restore])
 @pytest.mark.parametrize("mark", ["holds_calls", "is_tunnel"])
-def test_earlier_revision_keeps_the_held_calls_and_its_containers(go_back, mark):
+def test_earlier_revision_keeps_the_stored_marks_and_its_containers(go_back, mark):
     world = FailoverWorld.running(spec_of(), schema=SCHEMA)
     template = world.state.services["shop/app"].current.template
     world.put(replace(spec_of(image="web:2"), **{mark: True}))

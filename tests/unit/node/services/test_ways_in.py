@@ -37,7 +37,7 @@ def obstacles(world, spec):
         ({"network_mode": "host"}, "network_mode: host"),
         ({"network_mode": "bridge"}, "network_mode: bridge"),
         ({"volumes": ["/var/run/docker.sock:/var/run/docker.sock"]}, "Docker socket"),
-        ({"image": "cloudflare/cloudflared"}, "connector"),
+        ({"x-orca": {"ingress": {"tunnel": True}}}, "connector"),
     ],
 )
 def test_each_way_past_the_ingress_is_named(world, keys, words):

@@ -62,9 +62,7 @@ def test_every_listing_shows_the_owner_the_lag_and_the_last_takeover():
         assert "shop: failover not protected; owner b; standbys a (unreachable), c (12s behind)" in text
         assert "! shop: a takeover needs a quorum" in text
         assert "! shop: the standby on a: it is unreachable" in text
-        assert (
-            "shop: b took over from a 5s ago; unconfirmed writes (workers, output that is not held) of the 3s" in text
-        )
+        assert "shop: b took over from a 5s ago; unconfirmed writes (not followed by held output) of the 3s" in text
 
 
 def status_text(world, **reports):
