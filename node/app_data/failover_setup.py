@@ -12,6 +12,7 @@ from node.app_data.pool_members.start_gate import StartGate
 from node.app_data.replication.confirmation import Confirmations
 from node.app_data.replication.permits.exact_check import ExactCheck
 from node.app_data.replication.permits.grants import Grants
+from node.app_data.replication.waits.collector import WaitCollector
 from node.app_data.space_usage import largest_volumes
 from node.app_data.volumes.transfer.context import TransferContext
 from node.app_data.volumes.transfer.ownership_check import OwnershipCheck
@@ -74,6 +75,7 @@ class Failover:
             cluster.mesh, lambda: transfers.state, self.driver.confirm, self.grants.confirms
         )
         cluster.changes.on_state.subscribe(self._confirmations.on_state)
+        self.waits = WaitCollector(cluster.mesh, self._confirmations.waits, cluster.other_nodes)
 
         self._shared = shared
         self._replica = cluster.replica
@@ -106,12 +108,13 @@ class Failover:
         return await largest_volumes(self._shared, only_pooled=only_pooled)
 
     def feature(self) -> Feature:
-        """Return the mesh handlers and the task."""
+        """Return the mesh handlers and the tasks."""
         return Feature(
             mesh_handlers={
                 Purpose.SNAPSHOT: self.driver.serve,
                 Purpose.CONFIRMATION: self._confirmations.serve,
                 Purpose.HISTORY: self.history.serve,
+                Purpose.WAITS: self.waits.serve,
             },
-            tasks={"failover pool": self.driver.run},
+            tasks={"failover pool": self.driver.run, "waits of output": self.waits.run},
         )

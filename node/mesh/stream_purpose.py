@@ -43,6 +43,7 @@ class Purpose(enum.Enum):
     LINK_CHECK = "link_check"
     SEED = "seed"
     SENT_FILES = "sent_files"
+    WAITS = "waits"
 
     @property
     def priority(self) -> Priority:

@@ -7,6 +7,7 @@ from msgspec.structs import replace
 from consensus.driver import ReplicaDriver
 from consensus.scheduler.failover.status import uses_failover
 from consensus.state.cluster import ServiceRecord
+from node.app_data.replication.waits.collector import WaitCollector
 from node.cluster.secrets.spec_credentials import SpecCredentials
 from node.core.observed_state_watch import WatchedObservedTable
 from node.core.service_lookup import require_service
@@ -43,7 +44,7 @@ class ServiceQueries:
     Credentials are masked in every result but that of `deployable_spec`.
     """
 
-    def __init__(
+    def __init__(  # noqa: PLR0913, PLR0917
         self,
         cluster: ClusterId,
         replica: ReplicaDriver,
@@ -52,7 +53,9 @@ class ServiceQueries:
         locks: Locks,
         describe_node: Callable[[], NodeView],
         credentials: SpecCredentials,
+        waits: WaitCollector,
     ) -> None:
+        self._waits = waits
         self._credentials = credentials
         self._cluster = cluster
         self._replica = replica
@@ -90,6 +93,8 @@ class ServiceQueries:
             projects = {project} if project is not None else {split_service_id(service)[0] for service in only}
             # A deploy asks for its services after every change, and must not wait for new forecasts each time.
             failover = await self._replica.verdicts.views(projects, may_lag=bool(only))
+            if not only:
+                failover = await self._waits.with_waits(failover)
 
         known = self._replica.state.services
         chosen = [known[name] for name in sorted(set(only) or known) if name in known]

@@ -93,7 +93,14 @@ class Services:
         self._locks = Locks(cluster.proposer, cluster.reader)
         credentials = cluster.secrets.credentials
         self.queries = ServiceQueries(
-            context.identity.cluster, replica, observed, cluster.reader, self._locks, describe_node, credentials
+            context.identity.cluster,
+            replica,
+            observed,
+            cluster.reader,
+            self._locks,
+            describe_node,
+            credentials,
+            workloads.failover.waits,
         )
         self._blob_replication = BlobReplication(
             context.identity.node, lambda: replica.state, cluster.blob_sharing, cluster.other_nodes

@@ -15,6 +15,8 @@ from orca.model.wording import Condition, Remark
 FAILOVER_SETTING: Final = "`x-orca: {failover: true}`"
 HISTORY_SETTING: Final = "`x-orca: {history: true}`"
 UNCONFIRMED_WRITES: Final = "unconfirmed writes (not followed by held output)"
+WAIT_MINUTES: Final = 5
+"""The time that an `OutputWaitView` covers."""
 
 
 class FailoverState(OpenEnum):
@@ -91,6 +93,20 @@ class ExcludedVolume(_View, frozen=True, kw_only=True):
     reason: str
 
 
+class OutputWaitView(_View, frozen=True, kw_only=True):
+    """How often and how long the output of a service has waited for a standby in the last five minutes, on all nodes.
+
+    Output that waits together counts once. Output that followed no write on the owner does not wait, and is left out.
+    `failures` are the waits that ended without a confirmation.
+    """
+
+    service: ServiceId
+    count: int
+    median_s: float
+    longest_s: float
+    failures: int = 0
+
+
 class FailoverView(_View, frozen=True, kw_only=True):
     """A project that asks for failover, or still has `volumes` in the pool of its `owner`. `services` mount them.
 
@@ -112,7 +128,7 @@ class FailoverView(_View, frozen=True, kw_only=True):
     `condition` and `remarks` put all that into words, except in a list of volumes.
 
     `witness_names` are the nodes that stand in for a third server. Beside those, `alone_since_ms` is set while the
-    writes since then are only on the owner.
+    writes since then are only on the owner. `waits` has the services whose output has recently waited.
     """
 
     project: ProjectName
@@ -149,6 +165,7 @@ class FailoverView(_View, frozen=True, kw_only=True):
     alone_since_ms: WallMs | None = None
     is_wear_limited: bool = False
     distrusts_patches: bool = False
+    waits: tuple[OutputWaitView, ...] = ()
 
     @property
     def members(self) -> tuple[NodeId, ...]:

@@ -9,13 +9,14 @@ import trio
 
 from consensus.state.cluster import ClusterState
 from node.app_data.replication.lease import is_confined_to_owner
+from node.app_data.replication.waits.recent_waits import RecentWaits
 from node.mesh.driver import Mesh
 from node.mesh.length_prefixed_stream import FrameStream
 from node.mesh.message_decoder import reader
 from node.mesh.stream_purpose import Purpose
 from orca.errors import NotAvailableError, OrcaError, PeerProtocolError
 from orca.model.failover import WriteHold
-from orca.model.ids import NodeId
+from orca.model.ids import NodeId, ServiceId
 
 OnProgress: TypeAlias = Callable[[], Awaitable[None]]
 """Called regularly while a standby receives data that a confirmation waits for."""
@@ -61,6 +62,7 @@ class Confirmations:
         self._confirm_here = confirm_here
         self._confirms_by_permit = confirms_by_permit
         self._waiting: dict[trio.CancelScope, WriteHold] = {}
+        self.waits = RecentWaits()
 
     def on_state(self) -> None:
         """Give up the confirmations whose epoch has ended. An owner that has died would never respond."""
@@ -94,11 +96,19 @@ class Confirmations:
             await trio.lowlevel.checkpoint()
             return
 
+        began_at = trio.current_time()
         owner = self._owner(hold)
         is_confirmed = owner is not None and await self._keep_asking(owner, hold)
+        self._record_wait(hold, began_at, has_failed=not is_confirmed)
         if not is_confirmed:
             reason = "its owner has changed" if self._owner(hold) is None else "no standby has it"
             raise NotAvailableError(f"the data of {hold.project} is not confirmed: {reason}")
+
+    def _record_wait(self, hold: WriteHold, began_at: float, *, has_failed: bool) -> None:
+        if not hold.service:  # no output has waited, as with the renewal of a permit
+            return
+        now = trio.current_time()
+        self.waits.record(ServiceId(hold.service), now - began_at, now, has_failed=has_failed)
 
     async def _keep_asking(self, owner: NodeId, hold: WriteHold) -> bool:
         """Return true once `owner` has confirmed the writes, or false once the hold's time or its epoch has ended."""

@@ -8,7 +8,8 @@ from orca.cli.output.text_layout import clean, wrap
 from orca.model.conditions import failover_remarks
 from orca.model.core_api_view import ServiceView
 from orca.model.failover import DEFAULT_SNAPSHOT_EVERY_S
-from orca.model.failover_view import FailoverState, FailoverView
+from orca.model.failover_view import WAIT_MINUTES, FailoverState, FailoverView, OutputWaitView
+from orca.model.ids import display_name
 from orca.model.protection import ProtectionLevel
 from orca.model.units import format_bytes, format_duration
 from orca.model.wording import Tone
@@ -109,9 +110,11 @@ def _protection_line(view: FailoverView) -> str:
 
 
 def show_failover(views: Iterable[FailoverView], now_ms: int, console: "Console") -> None:
-    """Print each project's copies, problems and last takeover."""
+    """Print each project's copies, waits, problems and last takeover."""
     for view in views:
         _print(summary_line(view, now_ms), "dim", console)
+        for waits in view.waits:
+            _print(_waits_line(waits), "yellow" if waits.failures else "dim", console)
         for remark in view.remarks or failover_remarks(view):
             _print(f"! {view.project}: {remark.text}", "red" if remark.tone is Tone.BAD else "yellow", console)
         if (last := view.takeover) is not None and not last.is_planned and now_ms - last.at_ms < TAKEOVER_SHOWN_MS:
@@ -120,6 +123,16 @@ def show_failover(views: Iterable[FailoverView], now_ms: int, console: "Console"
             age = format_duration(max(1, (now_ms - last.at_ms) // 1000))
             text = f"{view.project}: {view.owner_name} took over from {last.source} {age} ago; {describe_window(last)}"
             _print(text, "dim", console)
+
+
+def _waits_line(waits: OutputWaitView) -> str:
+    """Format the waits as `shop/web: output waits 4ms, at most 31ms (212 times in 5 minutes)`."""
+    median = format_duration(max(waits.median_s, 0.001))
+    longest = format_duration(max(waits.longest_s, 0.001))
+    times = "once" if waits.count == 1 else f"{waits.count:,} times"
+    failures = f", {waits.failures:,} failed" if waits.failures else ""
+    frequency = f"{times} in {WAIT_MINUTES} minutes{failures}"
+    return f"{display_name(waits.service)}: output waits {median}, at most {longest} ({frequency})"
 
 
 def _print(text: str, style: str, console: "Console") -> None:

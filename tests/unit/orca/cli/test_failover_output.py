@@ -20,7 +20,7 @@ from orca.commands.progress import SpecWarning
 from orca.commands.protection_waiter import wait_for_protection
 from orca.commands.ps import replicas_of
 from orca.model.failover import FailoverSpec, HoldDelay
-from orca.model.failover_view import FailoverState
+from orca.model.failover_view import FailoverState, OutputWaitView
 from orca.model.plan_view import FailoverPlan, PlanReply, PoolRoom
 from orca.model.volume_view import VolumesReply
 from tests.support.consensus.scheduler.failover_world import ALONE, FailoverWorld, PlanningClient, app
@@ -79,6 +79,16 @@ def test_status_shows_the_disk_wear_of_the_busiest_member_and_warns_of_nothing()
     assert text.endswith("c (current); snapshots write up to 30 GiB a day per node")
     view = world.view()
     assert [member.daily_write_bytes // 2**30 for member in (view, *view.standbys)] == [20, 30, 0]
+
+
+def test_status_shows_how_long_the_output_of_each_service_waits():
+    waits = (
+        OutputWaitView(service="shop/web", count=1200, median_s=0.0042, longest_s=0.031),
+        OutputWaitView(service="shop/worker", count=1, median_s=30, longest_s=30, failures=1),
+    )
+    text = printed(show_failover, [replace(FailoverWorld.running().view(), waits=waits)], 0)
+    assert "shop/web: output waits 4ms, at most 31ms (1,200 times in 5 minutes)" in text
+    assert "shop/worker: output waits 30s, at most 30s (once in 5 minutes, 1 failed)" in text
 
 
 def test_status_shows_the_disk_wear_of_history():

@@ -2,7 +2,7 @@
 
 import { get, post, projectPath, withQuery } from "../app/api.js";
 import { cluster } from "../app/cluster.js";
-import { bytes, capitalize, printable } from "../app/format.js";
+import { bytes, capitalize, latency, printable, serviceName } from "../app/format.js";
 import { nodeLink } from "../app/router.js";
 import { el } from "../app/vue.js";
 import { badge, button, card, empty, facts, link, nodeText, none, notice, withCode } from "./basics.js";
@@ -21,6 +21,14 @@ const COLUMNS = [
     kind: "number wide",
     cell: (holder) => (holder.daily_write_bytes ? bytes(holder.daily_write_bytes) : none()),
   },
+];
+
+const WAIT_COLUMNS = [
+  { title: "Output of", cell: (waits) => serviceName(waits.service) },
+  { title: "Median wait", kind: "number", cell: (waits) => latency(waits.median_s) },
+  { title: "Longest", kind: "number", cell: (waits) => latency(waits.longest_s) },
+  { title: "Waits in 5 minutes", kind: "number wide", cell: (waits) => waits.count.toLocaleString("en") },
+  { title: "Failed", kind: "number", cell: (waits) => (waits.failures ? waits.failures.toLocaleString("en") : none()) },
 ];
 
 export const failoverNotices = ({ remarks }) =>
@@ -59,6 +67,7 @@ export function failoverCard({ failover, holders, last_takeover }) {
   const content = [
     failoverNotices(failover),
     table(COLUMNS, holders, null, { rowKey: (holder) => holder.node }),
+    table(WAIT_COLUMNS, failover.waits, null, { rowKey: (waits) => waits.service }),
     el("div.card-body", details),
   ];
   const disabled = failover.volumes.length === 0 && "There are no volumes in the pool";
