@@ -9,10 +9,11 @@ import trio
 from node.core.egress import Egress
 from node.network.dns.resolver import Resolver
 from node.network.dns.snapshot_builder import SnapshotBuilder
+from node.network.guest_output import HeldGuestOutput
 from node.network.service_directory import Directory
 from node.network.tcp_relay import Relay
 from orca.model.ids import AllocationId
-from orca.model.spec import WasmModule
+from orca.model.spec import ServiceSpec, WasmModule
 
 
 class GuestAccess:
@@ -30,6 +31,10 @@ class GuestAccess:
         self._relay = relay
         self._egress = egress
         self._resolver: Resolver | None = None
+
+    def output_of(self, caller: AllocationId, spec: ServiceSpec) -> HeldGuestOutput:
+        """Return what holds the output of a replica that starts now."""
+        return HeldGuestOutput(self._egress.state, self._relay, caller, spec)
 
     def resolve(self, caller: AllocationId, name: str) -> list[str] | None:
         """Return the addresses of a name in the cluster, or None if the name is for the host's resolver."""

@@ -44,7 +44,7 @@ class ServiceQueries:
     Credentials are masked in every result but that of `deployable_spec`.
     """
 
-    def __init__(  # noqa: PLR0913, PLR0917
+    def __init__(  # noqa: PLR0913, PLR0917 - its dependencies
         self,
         cluster: ClusterId,
         replica: ReplicaDriver,

@@ -5,6 +5,7 @@ The file determines how it is invoked (`WasmWorld`). A WASI p1 module without po
 per request, reading the request from its environment and stdin and writing the response to stdout. A component that
 exports `wasi:http/incoming-handler` is *HTTP* and is instantiated per request. Components are linked when they are
 loaded (`component_linker`), mostly to Orca's own host (`wasi`), and reach the network only through `guest_network`.
+In a project that fails over, what they send there waits for a standby (`held_sending`).
 
 Each file is compiled once, in a low-priority process (`compiler`). `engine` caches the machine code on disk, keyed by
 content, engine version, configuration and CPU. Because it is native code, a cache file is used only if its checksum

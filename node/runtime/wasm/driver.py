@@ -387,7 +387,10 @@ class WasmRuntime:
 
         allowed = AllowedHosts(_module_of(record.workload).allowed_hosts)
         nursery = self._running_nursery()
-        return GuestNetwork(record.workload.allocation, allowed, self.cluster_access, nursery, self._note(record))
+        workload = record.workload
+        return GuestNetwork(
+            workload.allocation, workload.spec, allowed, self.cluster_access, nursery, self._note(record)
+        )
 
     async def _make_listener(self, record: _Record, setup: Setup) -> Listener:
         source = _module_of(record.workload)

@@ -6,6 +6,7 @@ import socket
 import threading
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager
+from functools import partial
 from ipaddress import ip_address
 from typing import Final, Protocol
 
@@ -13,8 +14,10 @@ import structlog
 import trio
 
 from node.core.egress_connector import DeniedError, look_up
+from node.runtime.wasm.held_sending import HeldSending
 from orca.model.allowed_hosts import Address, AllowedHosts, canonical_address
 from orca.model.ids import AllocationId
+from orca.model.spec import ServiceSpec
 
 _log = structlog.get_logger("orca.wasm")
 CONNECTIONS_MAX: Final = 256
@@ -31,8 +34,21 @@ class ConnectionLimitError(OSError):
     """The replica has `CONNECTIONS_MAX` connections."""
 
 
+class GuestOutput(Protocol):
+    """Decides when the output of one replica may leave its project."""
+
+    def may_wait(self) -> bool:
+        """Return whether `release` could wait or fail now. Any thread may call it."""
+
+    async def release(self, address: Address, port: int, name: str) -> None:
+        """Return once what the guest has sent so far may go to a destination. Raises OSError."""
+
+
 class ClusterAccess(Protocol):
     """The cluster as a replica on this node sees it."""
+
+    def output_of(self, caller: AllocationId, spec: ServiceSpec) -> GuestOutput:
+        """Return what holds the output of a replica that starts now."""
 
     def objection(self, caller: AllocationId, address: Address, port: int, name: str) -> str:
         """Return why the egress policy denies a destination that `allowed_hosts` match. Any thread may call it."""
@@ -53,6 +69,7 @@ class GuestNetwork:
     def __init__(
         self,
         caller: AllocationId,
+        spec: ServiceSpec,
         allowed: AllowedHosts,
         cluster: ClusterAccess | None,
         nursery: trio.Nursery,
@@ -62,6 +79,7 @@ class GuestNetwork:
         self._caller = caller
         self._allowed = allowed
         self._cluster = cluster
+        self._output = None if cluster is None else cluster.output_of(caller, spec)
         self._nursery = nursery
         self._note = note
         self._slots = threading.BoundedSemaphore(CONNECTIONS_MAX)
@@ -124,6 +142,15 @@ class GuestNetwork:
             host = f"{name} ({address})" if name and name != str(address) else address
             raise self._deny(f"{host} port {port}", reason)
 
+    def may_wait(self) -> bool:
+        """Return whether output must pass `release`. Any thread may call it."""
+        return self._output is not None and self._output.may_wait()
+
+    async def release(self, address: Address, port: int, name: str) -> None:
+        """Return once what the guest has sent so far may go to a destination. Raises OSError."""
+        if self._output is not None:
+            await self._output.release(canonical_address(address), port, name)
+
     @contextlib.asynccontextmanager
     async def connect_to_name(self, name: str, port: int) -> AsyncIterator[Stream]:
         """Connect to the first address of `name` that is allowed and responds. Raises OSError."""
@@ -145,17 +172,21 @@ class GuestNetwork:
     async def connect(self, address: Address, port: int, name: str, *, is_last: bool = True) -> AsyncIterator[Stream]:
         """Open a TCP connection to a service or an allowed address. Raises OSError."""
         address = canonical_address(address)
+        release = partial(self.release, address, port, name)
         if self._cluster is not None and self._cluster.is_reachable(self._caller, address):
+            await release()
             async with self._cluster.connect(self._caller, address, port) as stream:
-                yield stream
+                yield HeldSending(stream, release)
             return
+
         self.check(address, port, name)
+        await release()
         with trio.socket.socket(socket.AF_INET if address.version == 4 else socket.AF_INET6) as sock:
             with trio.CancelScope() if is_last else trio.move_on_after(_ATTEMPT_S) as scope:
                 await sock.connect((str(address), port))
             if scope.cancelled_caught:
                 raise OSError(errno.ETIMEDOUT, "timed out")
-            yield trio.SocketStream(sock)
+            yield HeldSending(trio.SocketStream(sock), release)
 
     def _deny(self, destination: str, reason: str) -> DeniedError:
         text = f"denied access to {destination[:300]}: {reason}"

@@ -329,9 +329,32 @@ class UdpSocket(_Socket):
         peer = self.remote if remote is None else self.endpoint(remote)
         if peer is None or self.remote not in (None, peer) or self._is_closed:
             raise WasiError("invalid-argument")
-        self.host.network.check(*peer, self.host.names.get(peer[0], ""))
+        name = self.host.names.get(peer[0], "")
+        self.host.network.check(*peer, name)
+        if self.host.network.may_wait():
+            self._wait_for_release(peer, name)
         _remember(self._peers, peer, None)
         self._sock.sendto(content, (str(peer[0]), peer[1]))
+
+    def _wait_for_release(self, peer: _Endpoint, name: str) -> None:
+        """Block the guest instead of queueing its datagram, which would be lost when the guest ends. Raises OSError."""
+        outcomes: list[OSError | None] = []
+
+        async def release(network: GuestNetwork) -> None:
+            try:
+                await network.release(*peer, name)
+                outcomes.append(None)
+            except OSError as error:
+                outcomes.append(error)
+            self.host.call.wakeup.set()
+
+        cancel = self.host.network.start(release)
+        try:
+            self.host.wait(lambda: outcomes)
+        finally:
+            cancel()
+        if outcomes[0] is not None:
+            raise outcomes[0]
 
     @exported
     def stream(self, remote: _WitAddress | None) -> tuple["IncomingDatagrams", "OutgoingDatagrams"]:

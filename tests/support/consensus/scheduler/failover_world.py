@@ -25,7 +25,6 @@ ALONE = FailoverSpec(prefer=Priority.AVAILABILITY)
 
 def app(name="web", volume="data", failover=SETTING, **fields):
     mounts = fields.pop("mounts", (MountSpec(target="/data", source=volume),) if volume else ())
-    # Without a way in, a project is only partly protected.
     fields.setdefault("routes", (RouteSpec(domain=f"{name}.test", port=80),) if mounts else ())
     return replace(make_spec(name, **fields), project="shop", mounts=mounts, failover=failover)
 
