@@ -137,7 +137,7 @@ def _pooled_volume(
             severity=Severity.INFO,
             subject=f"volume {volume_label(volume, path)}",
             project=group.project,
-            message=f"keeps what was written to it before a response; {UNCONFIRMED_WRITES} of {window} may be lost",
+            message=f"keeps what was written to it before any output; {UNCONFIRMED_WRITES} of {window} may be lost",
         )
         specs = [record.spec for record in scenario.state.services.values() if record.spec.project == group.project]
         gaps = [gap for spec in specs for gap in service_gaps(spec) if gap.kind is not GapKind.VOLUME]
