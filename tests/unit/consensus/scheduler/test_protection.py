@@ -132,8 +132,15 @@ def test_project_is_not_protected_if_no_standby_has_room():
     assert verdict(world_with_full_standbys(2)) == ("not protected", ["placement"])
 
 
-@pytest.mark.parametrize("project", ["shop", "other"])
-@pytest.mark.parametrize(("workers", "expected"), [(5, "protected"), (6, "not protected")])
+@pytest.mark.parametrize(
+    ("project", "workers", "expected"),
+    [
+        ("shop", 5, "protected"),
+        ("other", 5, "protected"),
+        ("shop", 6, "partly protected"),  # a takeover restarts the project's own workers, and one then lacks room
+        ("other", 6, "not protected"),
+    ],
+)
 def test_replicas_without_volumes_need_room_after_a_loss_too(project, workers, expected):
     third = Resources(memory_bytes=running().nodes[0].memory_bytes * 3 // 10)
     world = running(replace(app(), resources=third))
@@ -143,7 +150,7 @@ def test_replicas_without_volumes_need_room_after_a_loss_too(project, workers, e
 
     world.lose(world.view().owner_name)
     world.run(20)
-    assert bool(world.state.allocations_of("shop/web")) == (expected == "protected")
+    assert bool(world.state.allocations_of("shop/web")) == (expected != "not protected")
 
 
 def test_running_container_passes_its_hostname_on_also_without_failover_and_after_a_removal():

@@ -96,17 +96,17 @@ class Nodes:
 
 
 @pytest.fixture
-def nodes(autojump_clock, nursery):
+def nodes(nursery):
     nodes = Nodes()
     nursery.start_soon(nodes.collectors["a"].run)
     return nodes
 
 
-async def test_status_adds_up_the_waits_of_its_project_on_all_nodes(nodes):
+async def test_status_adds_up_the_waits_of_its_project_on_all_nodes(autojump_clock, nodes):
     assert await nodes.status() == [("shop/web", 3, 0.5)]
 
 
-async def test_nodes_are_asked_only_for_a_status_and_not_for_each(nodes):
+async def test_nodes_are_asked_only_for_a_status_and_not_for_each(autojump_clock, nodes):
     await trio.sleep(60)
     await nodes.collectors["a"].with_waits([replace(SHOP, is_history_only=True)])
     assert nodes.requests == 0
@@ -120,7 +120,7 @@ async def test_nodes_are_asked_only_for_a_status_and_not_for_each(nodes):
     assert nodes.requests == 4
 
 
-async def test_node_that_is_down_delays_a_status_only_for_a_moment(nodes):
+async def test_node_that_is_down_delays_a_status_only_for_a_moment(autojump_clock, nodes):
     await nodes.status()
     nodes.down.add("c")
     await trio.sleep(PAUSE_S)
