@@ -85,7 +85,7 @@ class Planner:
         by_address = {address: senders[one.allocation] if one.allocation else None for address, one in holders.items()}
         held = {address: sender for address, sender in by_address.items() if sender is not None}
         insiders = {}
-        for project in {sender.project for sender in held.values()}:
+        for project in sorted({sender.project for sender in held.values()}):
             addresses = {address for address, holder in holders.items() if holder.project == project}
             for service in state.service_table.of_projects(project):
                 addresses.update(self._cluster_addresses(service.id))
