@@ -16,8 +16,8 @@ from tests.support.hosts.servers import server_wheels
 from tests.support.images import why_no_docker
 
 PROGRAMS = (
-    "apt-get", "btrfs", "debootstrap", "docker-registry", "dockerd", "git", "ip", "iptables", "mkfs.ext4", "nsenter",
-    "patchelf", "pivot_root", "rsync", "setfacl", "tcpdump", "unshare", "wg", "wireguard-go",
+    "apt-get", "btrfs", "debootstrap", "docker-registry", "dockerd", "git", "ip", "iptables", "mkfs.ext4", "nft",
+    "nsenter", "patchelf", "pivot_root", "rsync", "setfacl", "tcpdump", "unshare", "wg", "wireguard-go",
 )  # fmt: skip
 FAILED_STEP = pytest.StashKey[str]()
 

@@ -50,7 +50,7 @@ WITH_UPLOADS = {
     "volumes": {"rows": {}, "uploads": {}},
 }
 NETWORK_STATE = """
-iptables-save; ip6tables-save; ip rule; ip route show table all; ip -brief address
+iptables-save; ip6tables-save; nft list tables; ip rule; ip route show table all; ip -brief address
 docker network ls --format '{{.Name}}'
 """
 
