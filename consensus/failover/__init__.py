@@ -30,6 +30,10 @@ While nothing changes, a standby's earlier word counts for a second, and it dela
 There are two exceptions. An owner that may confirm alone (`is_asynchronous`) is never replaced automatically. And an
 operator can force a takeover without the guarantors (`accepts_loss`), which gives up the guarantee.
 
+While the record says that the group `has_no_standby`, the owner lets the responses to reads on routes pass. It judges
+by the version that it has adopted, and never by what it can reach. No standby can take over under that version. The
+group is protected again only once a standby has all that was written before the owner adopted a later one.
+
 A project that only keeps history holds no responses, so nothing takes over from its owner but a switchover. It has a
 standby only for that. While it has none, its owner serves without waiting for the election of rule 4.
 

@@ -5,7 +5,7 @@ from typing import Final, assert_never
 import msgspec
 from msgspec.structs import replace
 
-from consensus.failover.reports import Reports, can_fail_over, following_standbys, owner_report
+from consensus.failover.reports import Reports, can_fail_over, following_standbys, is_lost_standby, owner_report
 from consensus.owner_election import FinalReport, elect_owner
 from consensus.state.failover_records import FailoverGroup, FailoverPhase, Takeover
 from orca.model.failover import NO_SNAPSHOT, CopyFault, CopyReport, FailoverSpec, SnapshotId
@@ -180,7 +180,7 @@ def _without_standby(group: FailoverGroup, evidence: Evidence) -> FailoverGroup:
     if group.needs_standby(has_witness=evidence.has_witness) and group.has_had_standby:
         if group.is_asynchronous:
             return group.revised(is_asynchronous=False)
-        return replace(group, since_ms=None)
+        return _record_loss_of_standbys(group, evidence)
 
     if group.is_asynchronous:
         return replace(group, since_ms=None)
@@ -193,6 +193,20 @@ def _without_standby(group: FailoverGroup, evidence: Evidence) -> FailoverGroup:
         group = replace(group, alone_since_ms=group.alone_since_ms or evidence.now_ms)
     # The same entry ends the protection. Otherwise a standby could take over from an owner that still confirms alone.
     return group.revised(synchronous=(), guarantors=(), is_protected=False, is_asynchronous=True, since_ms=None)
+
+
+def _record_loss_of_standbys(group: FailoverGroup, evidence: Evidence) -> FailoverGroup:
+    """Let reads pass once every synchronous standby is gone. Writes go on waiting for one."""
+    # A slow standby still confirms writes. And if the owner is at fault, a takeover brings back reads and writes.
+    has_hope = any(not is_lost_standby(group, evidence.reports, node) for node in group.synchronous)
+    if group.has_no_standby or has_hope or evidence.could_move or evidence.is_about_to_move:
+        return replace(group, since_ms=None)
+    if not _has_waited(group, evidence, PATIENCE_MS):
+        return replace(group, since_ms=group.since_ms or evidence.now_ms)
+
+    # The same entry ends the protection, because a standby would lack what those reads show. The guarantors stay, since
+    # they still have every confirmed write.
+    return group.revised(synchronous=(), is_protected=False, since_ms=None)
 
 
 def _unfit(evidence: Evidence) -> frozenset[NodeId]:

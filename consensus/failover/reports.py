@@ -41,6 +41,12 @@ def following_standbys(group: FailoverGroup, reports: Reports) -> list[NodeId]:
     return [node for node in group.standbys if node in owner.following and is_electable(reports.get(node))]
 
 
+def is_lost_standby(group: FailoverGroup, reports: Reports, node: NodeId) -> bool:
+    """Return whether a standby is down or has no intact copy, or whether the owner's offers to it fail."""
+    owner = owner_report(group, reports)
+    return not is_electable(reports.get(node)) or (owner is not None and node in owner.failing)
+
+
 def is_electable(report: CopyReport | None) -> bool:
     """Return whether a member has an intact snapshot, and could report it in an election."""
     return report is not None and report.has_data and report.fault in {CopyFault.NONE, CopyFault.FULL}

@@ -72,7 +72,7 @@ class Failover:
         cluster.changes.before_announcing.subscribe(self.grants.revoke_all)
         self.driver.lease_changed.subscribe(self.grants.review)
         self._confirmations = Confirmations(
-            cluster.mesh, lambda: transfers.state, self.driver.confirm, self.grants.confirms
+            cluster.mesh, lambda: transfers.state, self.driver.confirm, self.confirms_at_once
         )
         cluster.changes.on_state.subscribe(self._confirmations.on_state)
         self.waits = WaitCollector(cluster.mesh, self._confirmations.waits, cluster.other_nodes)
@@ -81,6 +81,10 @@ class Failover:
         self._replica = cluster.replica
         self.history = history_rpc(cluster.mesh, self.driver.query_history)
         self.confirm: Callable[[WriteHold], Awaitable[None]] = self._confirmations.confirm
+
+    def confirms_at_once(self, hold: WriteHold) -> bool:
+        """Return whether this node owns the project, and can release output under `hold` without a round."""
+        return self.driver.lets_pass(hold) or self.grants.confirms(hold)
 
     async def fence(self) -> None:
         """Bring the state up to date, and keep replicas from starting under an earlier one after a restart."""

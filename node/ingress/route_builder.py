@@ -91,7 +91,8 @@ def hold_of(state: ClusterState, record: ServiceRecord) -> WriteHold | None:
     if record.spec.failover is None or replicates_itself(record.spec):
         return None
     group = state.failover.get(record.spec.project)
-    return None if group is None else group.hold
+    hold = None if group is None else group.hold
+    return None if hold is None else replace(hold, service=record.id)
 
 
 def direct_address(record: ServiceRecord, status: AllocationStatus, reachable: Container[NodeId]) -> str:

@@ -48,11 +48,11 @@ During an update, a project's routes are *shut*: they have no targets, and a lon
 Retries. A failed connect is always retried on another target. An idempotent request without a body is retried if its
 connection died before the first response byte, for at most a fifth of all requests. Nothing else is safe to retry.
 
-Holding. On the routes of a service that fails over, a success of a modifying request waits until a standby has its
-writes (`output_gate`). Such a request always takes the slow path and is never sent twice. It is confirmed under the
-`WriteHold` of the route that chose its target, and stays in flight until then, so that a drain waits for it. Its
-body pauses for a confirmation after each `upload_window`, so that other responses do not wait behind a large upload.
-`hold_policy` says which requests and statuses count. All output of a WebSocket or TCP connection waits (`held_output`).
+Holding. On the routes of a service that fails over, every response waits until a standby has the writes before it
+(`holding`), on either path. So does all output of a WebSocket or TCP connection. A response is confirmed under the
+`WriteHold` of the route that chose its target, and stays in flight until then, so that a drain waits for it. Only a
+read may be sent twice, which it also is if the owner changes while it waits. The body of a write pauses for a
+confirmation after each `upload_window`, so that other responses do not wait behind a large upload.
 
 Draining. Before a replica stops, its node asks every live node to drain it (`cluster_drain`). Each acknowledges when
 the target has left its table and again when its last request has finished, so no request fails. A node that shuts down

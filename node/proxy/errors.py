@@ -40,6 +40,10 @@ class RejectedRequestError(Exception):
         self.kind = kind or str(status)
 
 
+class AuthDeniedError(RejectedRequestError):
+    """A rejection that repeats the response of the route's auth service."""
+
+
 class BadHeadError(Exception):
     """A head is malformed or ambiguous; `status` is the response status for a client."""
 

@@ -1,8 +1,8 @@
-"""Hold the success of a modifying request until a standby has its writes (output commit, as in Remus).
+"""Hold a response on the slow path until a standby has the writes before it (output commit, as in Remus).
 
 A confirmation covers what was written before it was asked for. So it is asked for after the replica has responded, and
 before the client gets any of that response. If the replica was still sending then, it may also have been writing, and
-the rest of the response is a stream whose pieces wait in turn (`held_output`).
+the rest of the response is a stream whose pieces wait in turn (`holding.held_output`).
 
 A confirmation also waits for the writes of other requests. Uploads are therefore paced, so that they leave no backlog.
 """

@@ -23,6 +23,7 @@ from node.proxy.access.rate_limit import client_key
 from node.proxy.access_log import AccessLog
 from node.proxy.acme_challenges import AcmeChallenges
 from node.proxy.errors import BadHeadError, ClientGoneError, TransportError
+from node.proxy.holding.confirmations import ConfirmsLocally, IssuePermit
 from node.proxy.limits import ProxyLimits
 from node.proxy.output_gate import ConfirmWrites
 from node.proxy.published_web_ports import PassToGate
@@ -111,11 +112,18 @@ class ProxyServer:
     @property
     def confirm_writes(self) -> ConfirmWrites:
         """What a held response waits for. Until it is set, every such response is replaced by an error."""
-        return self._traffic.confirm_writes
+        return self._traffic.confirmations.confirm_writes
 
     @confirm_writes.setter
     def confirm_writes(self, confirm: ConfirmWrites) -> None:
-        self._traffic.confirm_writes = confirm
+        self._traffic.confirmations.confirm_writes = confirm
+
+    def set_local_confirmer(self, confirms_locally: ConfirmsLocally) -> None:
+        """Let `confirms_locally` release output without `confirm_writes`."""
+        self._traffic.confirmations.confirms_locally = confirms_locally
+
+    def set_permit_issuer(self, issue: IssuePermit) -> None:
+        """Use `issue` to get the permits of worker processes. This proxy has none."""
 
     def set_remote_dialer(self, dial: Dial) -> None:
         """Use `dial` to reach targets on other nodes."""
@@ -220,6 +228,7 @@ class ProxyServer:
             with suppress_sni_tracebacks():
                 async with trio.open_nursery() as nursery:
                     self._nursery = nursery
+                    self._traffic.confirmations.start(self._fast_path.reactor, nursery)
                     nursery.start_soon(self._fast_path.reactor.run)
                     nursery.start_soon(self._expire_idle)
                     if self._traffic.access_log is not None:
@@ -229,6 +238,7 @@ class ProxyServer:
         finally:
             self._nursery = None
             self._fast_path.close()
+            self._traffic.confirmations.close()
             with trio.CancelScope(shield=True):
                 await self._traffic.access_control.aclose()
             self._close_listeners()

@@ -17,11 +17,12 @@ from node.proxy.access_log import AccessLog
 from node.proxy.acme_challenges import AcmeChallenges
 from node.proxy.byte_relay import TunnelGate
 from node.proxy.errors import RejectedRequestError
-from node.proxy.held_output import HeldOutput, SharedBacklog
+from node.proxy.holding.confirmations import ProxyConfirmations
+from node.proxy.holding.held_output import HeldOutput, SharedBacklog
 from node.proxy.http1.header_parser import Field, RequestHead
 from node.proxy.http1.path_normalization import stays_below
 from node.proxy.limits import ProxyLimits
-from node.proxy.output_gate import ConfirmWrites, UploadPacer, confirm_nothing
+from node.proxy.output_gate import UploadPacer
 from node.proxy.published_web_ports import SHARE_OF_CONNECTIONS, PassToGate, without_gate
 from node.proxy.request_metrics import RequestMetrics
 from node.proxy.routing.balancer import pick_near, pick_target
@@ -127,7 +128,7 @@ class ProxyState:
         """The request tracer, if enabled."""
         self.breaker_changed: Callable[[ServiceId, bool], None] = lambda _service, _is_open: None
         """Called when a service's circuit breaker opens or closes."""
-        self.confirm_writes: ConfirmWrites = confirm_nothing
+        self.confirmations = ProxyConfirmations(self.count_bug)
         self.pass_to_gate: PassToGate = without_gate
         self._published_requests = 0
         self._open_breakers: set[ServiceId] = set()
@@ -487,11 +488,11 @@ class ProxyState:
 
     def held_output(self, client: BufferedSocket, hold: WriteHold) -> HeldOutput:
         """Return the queue for a stream to `client` that is confirmed under `hold`."""
-        return HeldOutput(client, hold, self.confirm_writes, self._held_backlog)
+        return HeldOutput(client, hold, self.confirmations.confirm, self._held_backlog)
 
     def upload_pacer(self, client: BufferedSocket, hold: WriteHold | None) -> UploadPacer:
         """Return the pacer for what `client` sends under `hold`."""
-        return UploadPacer(self.confirm_writes, hold, client, self._upload_speeds)
+        return UploadPacer(self.confirmations.confirm_writes, hold, client, self._upload_speeds)
 
     def tunnel_gate(
         self, client: BufferedSocket, hold: WriteHold | None, is_held_now: Callable[[], bool]
@@ -505,6 +506,15 @@ class ProxyState:
         """Return whether the route for `head` holds output."""
         route = self._table.match(head.host, head.path, head)
         return route is not None and route.hold is not None
+
+    def present_hold(self, method: bytes, host: str, path: str, head: RequestHead | None = None) -> WriteHold | None:
+        """Return the hold that a request would get if it began now."""
+        route = self._table.match(host, path, head)
+        return None if route is None else route.hold_for(method)
+
+    def has_begun_to_hold(self, route: Route) -> bool:
+        """Return whether `route` holds nothing although its service now fails over. It may just have opted out."""
+        return route.hold is None and route.service in self._holding
 
     def pick_for(self, relay: Relay, tried: Sequence[AllocationId]) -> Target | None:
         """Pick the target for a passthrough connection; None if no untried replica is ready."""
@@ -568,6 +578,10 @@ class ProxyState:
             unlogged=0 if self.access_log is None else self.access_log.dropped,
             table_revision=self._table.revision,
         )
+
+    def count_bug(self) -> None:
+        """Count an unexpected exception."""
+        self.counters.bugs += 1
 
     def fresh_request_id(self) -> bytes:
         """Return a random request id of sixteen hex digits."""

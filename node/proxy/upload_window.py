@@ -51,26 +51,27 @@ class _Speed(NamedTuple):
 
 
 class UploadSpeeds:
-    """The speed of the last upload under each hold, from its first byte to the confirmation of its response.
+    """The speed of the last upload to each project, from its first byte to the confirmation of its response.
 
     A standby has taken all of it in that time, so it is at least that fast, however slow the client or the app was.
     """
 
     def __init__(self) -> None:
-        self._speeds: dict[WriteHold, _Speed] = {}
+        self._speeds: dict[tuple[str, int], _Speed] = {}
+        """By group and epoch."""
 
     def record(self, hold: WriteHold, size_bytes: int, began_at: float, now: float) -> None:
         """Record an upload whose response has just been confirmed."""
         self._speeds = {key: speed for key, speed in self._speeds.items() if now - speed.measured_at < REMEMBERED_S}
         if now > began_at:
-            self._speeds[hold] = _Speed(size_bytes / (now - began_at), now)
+            self._speeds[hold.group, hold.epoch] = _Speed(size_bytes / (now - began_at), now)
 
     def take_window_bytes(self, hold: WriteHold, now: float) -> int:
         """Return the size of an upload's first window.
 
         Each speed serves only one upload. Several that began with it at once would leave a multiple of the backlog.
         """
-        speed = self._speeds.pop(hold, None)
+        speed = self._speeds.pop((hold.group, hold.epoch), None)
         if speed is None or now - speed.measured_at >= REMEMBERED_S:
             return WINDOW_BYTES_MIN
         return _within_limits(speed.bytes_per_s * PAUSE_TARGET_S)

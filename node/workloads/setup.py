@@ -202,6 +202,8 @@ class Workloads:
         node, cluster, runner, docker = self._context, self._cluster, self._runner, self._runtimes.docker
         context, failover = self._transfers, self.failover
         proxy.confirm_writes = failover.confirm
+        proxy.set_local_confirmer(failover.confirms_at_once)
+        proxy.set_permit_issuer(failover.grants.issue)
         volumes = volume_feature(
             node,
             cluster,

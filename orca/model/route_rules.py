@@ -48,8 +48,8 @@ class RouteRules(_Part, frozen=True):
     security headers that the service does not send. `compress` gzips text responses. `sticky` names a cookie that keeps
     a browser on one replica while that is ready.
 
-    `hold` applies only to a service with `failover`. A list with all `HELD_METHODS` adds to what is held by default.
-    Any other list names the only methods that are held, and an empty one holds nothing at all.
+    `hold` applies only to a service with `failover`. Its methods are held as writes, without the exceptions for
+    reads. Unless it has all `HELD_METHODS`, no other method is held, and an empty one holds nothing at all.
     """
 
     timeout_s: float | None = None
@@ -70,12 +70,12 @@ class RouteRules(_Part, frozen=True):
 
     @property
     def held_methods(self) -> tuple[str, ...]:
-        """The methods whose responses wait for a standby if the service has `failover`."""
+        """The methods that are held as writes if the service has `failover`."""
         return HELD_METHODS if self.hold is None else self.hold
 
     @property
     def holds_every_write(self) -> bool:
-        """Whether every method that is not safe is held, besides the `held_methods`."""
+        """Whether all other methods are held too, since an app may write during any of them."""
         return set(HELD_METHODS).issubset(self.held_methods)
 
 

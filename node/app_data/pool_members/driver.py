@@ -131,6 +131,11 @@ class PoolDriver:
             raise NotAvailableError("the node has not opened its copy")
         await member.confirm_response(hold, on_progress, may_use_lease=may_use_lease)
 
+    def lets_pass(self, hold: WriteHold) -> bool:
+        """Return whether this node owns the project, and output under `hold` needs no confirmation."""
+        member = self._members.get(hold.group)
+        return member is not None and member.lets_pass(hold)
+
     def leased(self, hold: WriteHold) -> LeasedData | None:
         """Return the data of a project that a lease covers, if this node owns it."""
         member = self._members.get(hold.group)

@@ -135,7 +135,7 @@ class Member:
         try:
             while True:
                 heard = self._progress.count
-                if is_confirmed():
+                if self.lets_pass(hold) or is_confirmed():
                     return
 
                 now = trio.current_time()
@@ -149,6 +149,10 @@ class Member:
         except BaseException:
             patience.on_unconfirmed(trio.current_time())
             raise
+
+    def lets_pass(self, hold: WriteHold) -> bool:
+        """Return whether this node sends under the hold's epoch, and output under `hold` needs no confirmation."""
+        return self.sender is not None and self.sender.shipping.lets_pass(hold)
 
     def leased(self, hold: WriteHold) -> LeasedData | None:
         """Return the data that a lease covers under the hold's epoch, and under the state's version of the group."""

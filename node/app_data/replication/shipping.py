@@ -29,7 +29,7 @@ from node.app_data.replication.messages import Increment, Inventory, Offer, Stan
 from node.app_data.replication.pace import Pace
 from node.app_data.replication.wear_limit import WearLimit
 from orca.backoff import Backoff
-from orca.model.failover import CopyFault, CopyReport, SnapshotId
+from orca.model.failover import CopyFault, CopyReport, SnapshotId, WriteHold
 from orca.model.ids import NodeId
 from orca.model.units import WallMs
 
@@ -151,6 +151,15 @@ class Shipping:
             has_snapshot = self.latest is not None and self.latest.tickets >= ticket and not self.has_patches
             return has_snapshot and not self.is_outdated
         return any(self.has_reached(ticket, node) for node in self.group.synchronous)
+
+    def lets_pass(self, hold: WriteHold) -> bool:
+        """Return whether output under `hold` needs no ticket: it is a read's, and no standby is left.
+
+        No standby can take over until it has the ticket of a later version, and with that all that such a read showed.
+        """
+        group = self.group
+        is_of_this_epoch = hold.group == group.id and hold.epoch == group.epoch
+        return hold.is_read and is_of_this_epoch and group.has_no_standby and not self.is_outdated
 
     def has_reached(self, ticket: int, node: NodeId) -> bool:
         """Return whether the standby on `node` has the writes from before `ticket`."""
@@ -528,6 +537,7 @@ class Shipping:
             is_stuck=self.is_stuck(now),
             following=tuple(node for node, lane in lanes if lane.acknowledged is not None and node not in failures),
             failures=failures,
+            failing=tuple(node for node, lane in lanes if lane.failures),
             behind_since_ms={
                 node: lane.lacks_since_ms
                 for node, lane in lanes

@@ -18,7 +18,7 @@ from node.core.egress_connector import Guard, connect
 from node.proxy.access.basic_auth import PasswordChecker
 from node.proxy.access.cluster_rate_limit import ClusterRates
 from node.proxy.access.rate_limit import RateLimiter, client_key
-from node.proxy.errors import MAINTENANCE, RejectedRequestError
+from node.proxy.errors import MAINTENANCE, AuthDeniedError, RejectedRequestError
 from node.proxy.http1.header_forwarding_rules import FORWARDING_HEADERS, HOP_BY_HOP, without
 from node.proxy.http1.header_parser import Field, RequestHead
 from node.proxy.routing.route_policy import RoutePolicy, redirect_url
@@ -263,14 +263,14 @@ def _rates_of(care: RoutePolicy, client: str) -> list[tuple[tuple[str, str], Rat
     return found if rules.total_rate is None else [*found, ((care.scope, ""), rules.total_rate)]
 
 
-def _denial_response(reply: HttpReply, *, may_go_on: bool) -> RejectedRequestError:
+def _denial_response(reply: HttpReply, *, may_go_on: bool) -> AuthDeniedError:
     """Convert the auth service's denial, usually a login page, into the client's response."""
     status = reply.status if 300 <= reply.status < 600 and reply.status != 304 else 403
     passed = ("location", "set-cookie", "www-authenticate")
     fields = tuple((n.encode("ascii"), v.encode("latin-1")) for n, v in reply.headers if n in passed)
     kind = reply.header("content-type")
     page = (kind.encode("latin-1"), reply.body) if kind and reply.body else None
-    return RejectedRequestError(status, may_keep_alive=may_go_on, fields=fields, page=page)
+    return AuthDeniedError(status, may_keep_alive=may_go_on, fields=fields, page=page)
 
 
 async def _no_secret(service: ServiceId, name: str) -> bytes:

@@ -43,6 +43,8 @@ FORWARDING_HEADERS: Final = frozenset(
 _NO_TRAILERS: Final = HOP_BY_HOP | FORWARDING_HEADERS | {b"host", b"expect", b"authorization", b"cookie"}
 """Some servers merge trailers into the headers, which would bypass the proxy's checks."""
 REQUEST_ID: Final = re.compile(rb"[A-Za-z0-9._~+/=-]{1,128}")
+READS: Final = frozenset({b"GET", b"HEAD", b"OPTIONS", b"TRACE", b"PROPFIND", b"REPORT", b"SEARCH", b"QUERY"})
+"""The methods that IANA's registry calls safe (RFC 9110 §9.2.1). Some apps write during them nonetheless."""
 IDEMPOTENT: Final = frozenset({b"GET", b"HEAD", b"OPTIONS", b"PUT", b"DELETE"})
 BODY_USUAL: Final = frozenset({b"POST", b"PUT", b"PATCH"})
 

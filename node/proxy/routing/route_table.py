@@ -6,7 +6,7 @@ from typing import Final, Self
 
 import msgspec
 
-from node.proxy.hold_policy import ALWAYS_HELD_STATUSES, may_modify, reports_success
+from node.proxy.http1.header_forwarding_rules import READS
 from node.proxy.http1.header_parser import Field, RequestHead
 from node.proxy.http1.path_normalization import segments_of
 from node.proxy.routing.route_policy import RoutePolicy, compile_policy
@@ -136,10 +136,12 @@ class Route(msgspec.Struct, frozen=True, kw_only=True):
     replica ramps up to its full share over `slow_start_s`. `care` is the route's policy. A *fork* also matches on
     methods or headers: it has no targets, and the first of its `branches` that matches takes the request.
 
-    A held response is released only when its writes are confirmed under `hold`. That applies to the `held_methods`, and
-    to every modifying request if the route `holds_every_write`. A route that `is_published` stands for a published port
-    80: its replicas see the client's own address and headers, and all their output is held. It `is_lenient` unless
-    an ambiguous path could pass another route of its service, which may ask for a password.
+    A response is released only when the writes before it are confirmed under `hold`. That applies to the
+    `held_methods`, and to all others if the route has a `read_hold`, which is that of the other reads.
+
+    A route that `is_published` stands for a published port 80: its replicas see the client's own address and headers,
+    and all their output is held like a write's. It `is_lenient` unless an ambiguous path could pass another route of
+    its service, which may ask for a password.
     """
 
     service: ServiceId
@@ -166,23 +168,18 @@ class Route(msgspec.Struct, frozen=True, kw_only=True):
     fields: tuple[Field, ...] = ()
     hold: WriteHold | None = None
     held_methods: frozenset[bytes] = frozenset()
-    holds_every_write: bool = False
+    read_hold: WriteHold | None = None
     is_published: bool = False
     is_lenient: bool = False
     is_shut: bool = False
 
-    def hold_for(self, method: bytes, target: str = "") -> WriteHold | None:
-        """Return the hold of a request that may write; None for one that only reads, or if the route holds nothing."""
-        is_held = method in self.held_methods or (self.holds_every_write and may_modify(method, target))
-        return self.hold if is_held else None
-
-    def holds_response(self, head: RequestHead, status: int) -> bool:
-        """Return whether a response with `status` waits for a standby."""
-        if self.hold is None:
-            return False
-        if self.is_published or status in ALWAYS_HELD_STATUSES:
-            return True
-        return self.hold_for(head.method, head.target) is not None and reports_success(head.method, status)
+    def hold_for(self, method: bytes) -> WriteHold | None:
+        """Return the hold of a request; None if the route's settings let its response pass."""
+        if method in self.held_methods:
+            return self.hold
+        if self.read_hold is None:
+            return None
+        return self.read_hold if method in READS else self.hold
 
     def matches(self, head: RequestHead) -> bool:
         """Return whether `head` meets the method and header conditions; an empty header value matches any."""
@@ -562,6 +559,9 @@ def _route_of(service: RoutedService, spec: RouteSpec) -> Route:
     turns = turns_of({revision: service.weights[revision] for revision in sorted(sharing)}) if sharing else ()
     rules = spec.rules or service.rules
     held = () if service.hold is None else rules.held_methods
+    read_hold = None
+    if service.hold is not None and rules.holds_every_write:
+        read_hold = msgspec.structs.replace(service.hold, is_read=True)
     return Route(
         service=service.service,
         prefix=normalize_prefix(spec.path),
@@ -585,7 +585,7 @@ def _route_of(service: RoutedService, spec: RouteSpec) -> Route:
         methods=frozenset(method.encode("ascii") for method in spec.methods),
         fields=tuple((name.encode("ascii"), value.encode("ascii")) for name, value in sorted(spec.headers.items())),
         hold=service.hold if held else None,
-        holds_every_write=rules.holds_every_write,
+        read_hold=read_hold,
         held_methods=frozenset(method.encode("ascii") for method in held),
     )
 

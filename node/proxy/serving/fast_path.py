@@ -3,11 +3,11 @@
 A connection stays here while it is idle or its requests are plain: the request arrived in one read, a replica is ready
 and either in-process or reachable without waiting, the route's policy is plain, and the response has a length or is
 chunked. Anything else (a fragmented head, a streamed body, Expect, Upgrade, a close-delimited response, no ready
-replica, a request whose response must be held, an error) moves the socket, the bytes read and any upstream request
-(`Handover`) to a slow path task. The connection returns afterwards.
+replica, an error) moves the socket, the bytes read and any upstream request (`Handover`) to a slow path task. The
+connection returns afterwards. A held response waits here for its confirmation.
 
 The fast path never retries. The only responses it generates are policy rejections (`fast_path_rejections`), so that a
-rate-limited client costs no more than one that is served.
+rate-limited client costs no more than one that is served, and the error that replaces an unconfirmed response.
 """
 
 from collections.abc import Callable
@@ -53,7 +53,7 @@ class FastPath:
 
     def __init__(self, traffic: ProxyState, give_way: SlowPathHandler, linger: Callable[[Connected], None]) -> None:
         self.connections: dict[int, FastConnection] = {}
-        self.reactor = Reactor(self._count_bug)
+        self.reactor = Reactor(traffic.count_bug)
         self.linger = linger
         self.give_way = give_way
         self.tools = FastPathContext(
@@ -102,9 +102,6 @@ class FastPath:
         self.tools.pipes.close()
         self.tools.traffic.pool.close()
         self.reactor.close()
-
-    def _count_bug(self) -> None:
-        self.tools.traffic.counters.bugs += 1
 
 
 class FastConnection:
@@ -204,9 +201,6 @@ class FastConnection:
         if route is None or (route.to_https and not self.origin.is_secure):
             self._to_slow_path()
             return
-        if route.hold is not None and route.hold_for(request.method, request.target) is not None:
-            self._to_slow_path()
-            return
         self._consumed = end + 4 + request.length
         if route.care is not None and not self._may_pass(route.care, request.length):
             self._reject(request, route)
@@ -251,14 +245,17 @@ class FastConnection:
         if target is None:
             self._to_slow_path()
             return
+        hold = None if route.hold is None else route.hold_for(request.method)
+        is_held_write = hold is not None and not hold.is_read
         door = tools.traffic.in_process_replicas.get(target.allocation)
         if door is not None and door.has_capacity:
             wire: BufferedSocket | None = InProcessConnection(door, tools.reactor, tools.limits.stall_timeout_s)
         else:
-            pool, may_replay = tools.traffic.pool, request.method in IDEMPOTENT and not request.length
+            pool = tools.traffic.pool
+            may_replay = request.method in IDEMPOTENT and not request.length and not is_held_write
             wire = pool.take_watched(target, is_replayable=may_replay) or pool.connect_watched(target)
-        if wire is not None and request.length and not wire.is_quiet():
-            # A request with a body cannot be retried, so the extra liveness check pays off.
+        if wire is not None and (request.length or is_held_write) and not wire.is_quiet():
+            # Such a request cannot be retried, so the extra liveness check pays off.
             tools.traffic.pool.discard(wire)
             wire = None
         if wire is None:
@@ -268,6 +265,7 @@ class FastConnection:
         if not request.request_id:
             request.request_id = tools.traffic.fresh_request_id()
         self._carriage = carriage = FastExchange(tools, self, request, route, target, wire)
+        carriage.hold = hold
         if care is not None:
             carriage.visit = tools.traffic.access_control.count(care, self.origin.client)
             carriage.cookie = cookie
@@ -297,7 +295,7 @@ class FastConnection:
         elif self._is_readable:
             self._read()
 
-    def on_handover(self, handover: Handover) -> None:
+    def on_handover(self, handover: Handover | None) -> None:
         """Move the request to the slow path."""
         self._carriage = None
         self._to_slow_path(handover)

@@ -32,16 +32,8 @@ def try_reject(traffic: ProxyState, connected: Connected, peer: str, request: Pl
         refusal = error
     else:
         return False
-    accept = next(iter(request.values(b"accept: ")), b"")
-    own = route.pages.get(refusal.kind, "")
-    fields, page = rejection_response(refusal, accept, request_id, own, traffic.clock.wall())
-    if request.is_last:
-        fields.append((b"Connection", b"close"))
-    if request.method == b"HEAD":
-        page = b""
-    phrase = HTTPStatus(refusal.status).phrase.encode("ascii")
-    lines = b"".join(b"%b: %b\r\n" % field for field in fields)
-    answer = b"HTTP/1.1 %d %b\r\n%b\r\n%b" % (refusal.status, phrase, lines, page)
+    head, page = encode_rejection(traffic, refusal, request, request_id, route, is_last=request.is_last)
+    answer = head + page
     if len(answer) > BYTES_MAX:
         return False
     try:
@@ -73,3 +65,24 @@ def try_reject(traffic: ProxyState, connected: Connected, peer: str, request: Pl
             )
         )
     return True
+
+
+def encode_rejection(
+    traffic: ProxyState,
+    refusal: RejectedRequestError,
+    request: PlainRequest,
+    request_id: bytes,
+    route: Route,
+    *,
+    is_last: bool,
+) -> tuple[bytes, bytes]:
+    """Return the head and the body of the response to a rejected request."""
+    accept = next(iter(request.values(b"accept: ")), b"")
+    own = route.pages.get(refusal.kind, "")
+    fields, page = rejection_response(refusal, accept, request_id, own, traffic.clock.wall())
+    if is_last:
+        fields.append((b"Connection", b"close"))
+    phrase = HTTPStatus(refusal.status).phrase.encode("ascii")
+    lines = b"".join(b"%b: %b\r\n" % field for field in fields)
+    head = b"HTTP/1.1 %d %b\r\n%b\r\n" % (refusal.status, phrase, lines)
+    return head, b"" if request.method == b"HEAD" else page

@@ -10,7 +10,15 @@ from msgspec.structs import replace
 from node.core.trace_spans import ActiveSpan
 from node.proxy.access.access_control import Admission
 from node.proxy.byte_relay import run_tunnel
-from node.proxy.errors import BadBodyError, BadHeadError, ClientGoneError, RejectedRequestError, UpstreamLostError
+from node.proxy.errors import (
+    AuthDeniedError,
+    BadBodyError,
+    BadHeadError,
+    ClientGoneError,
+    RejectedRequestError,
+    UpstreamLostError,
+)
+from node.proxy.holding.cacheability import is_cacheable
 from node.proxy.http1.body_framing import BodyReader, encode_chunk, last_chunk, make_reader
 from node.proxy.http1.compression import Gzip, accepts_gzip, compressed_fields, is_compressible
 from node.proxy.http1.head_repair import repair_response_head
@@ -56,6 +64,7 @@ class Exchange:
 
     _pacer: UploadPacer | None = None
     """Set if the body did not arrive with the head."""
+    _has_sent_piece = False
 
     def __init__(
         self,
@@ -108,7 +117,7 @@ class Exchange:
         self._cookie = b""
         self._gzip: Gzip | None = None
         self._hold: WriteHold | None = None
-        """From the route that chose the present target; None unless the request may write data that fails over."""
+        """From the route that chose the present target; None if the response need not wait for a standby."""
         self._withheld: Callable[[], bytes] | None = None
         """Returns a fully read response, which the client gets after its confirmation."""
         self._is_confirming = False
@@ -134,6 +143,26 @@ class Exchange:
         Waits for a table change while no replica is ready or all refuse connections. Raises RejectedRequestError (404,
         503, a malformed body or unconfirmed writes), UpstreamLostError and ClientGoneError.
         """
+        while True:
+            try:
+                return await self._try_targets()
+            except RejectedRequestError:
+                if not self._may_read_again():
+                    raise
+            self._traffic.counters.retries += 1
+            self._is_confirming = False
+            self._withheld = None
+
+    def _may_read_again(self) -> bool:
+        """Return whether a read was not confirmed, and would now get another hold, as after a switchover."""
+        is_unconfirmed = self._is_confirming and self._hold is not None and not self.has_responded
+        return is_unconfirmed and self._may_replay and self._present_hold() != self._hold
+
+    def _present_hold(self) -> WriteHold | None:
+        head = self._head
+        return self._traffic.present_hold(head.method, head.host, head.path, head)
+
+    async def _try_targets(self) -> bool:
         proof = None if self.handover else self._traffic.acme_challenges.file(self._head.path)
         if proof is not None:
             raise RejectedRequestError(200, may_keep_alive=not self._head.has_body, page=(b"text/plain", proof))
@@ -154,7 +183,7 @@ class Exchange:
                     break
                 tried.clear()
                 continue
-            self._hold = route.hold_for(self._head.method, self._head.target)
+            self._hold = route.hold_for(self._head.method)
             if failure is not None and not (
                 self._is_safe_to_retry(failure) and self._traffic.may_retry(is_unsent=failure.is_unsent)
             ):
@@ -186,8 +215,13 @@ class Exchange:
 
     @property
     def _may_replay(self) -> bool:
-        """Whether the request may be sent twice. A held one may already have changed data that fails over."""
-        return self._hold is None and is_replayable(self._head)
+        """Whether the request may be sent twice. A held write may already have changed data that fails over."""
+        return self._write_hold is None and is_replayable(self._head)
+
+    @property
+    def _write_hold(self) -> WriteHold | None:
+        """The request's hold, unless it is a read's."""
+        return None if self._hold is None or self._hold.is_read else self._hold
 
     def _is_safe_to_retry(self, failure: UpstreamLostError) -> bool:
         return failure.is_unsent or (failure.is_silent and self._may_replay)
@@ -219,14 +253,20 @@ class Exchange:
             self._admission = Admission()
 
         care = self._policy = route.care
-        visit = await self._traffic.access_control.admit(
-            care,
-            route.service,
-            self._head,
-            client=self.origin.client,
-            scheme="https" if self.origin.is_secure else "http",
-            target=route.forwarded_target(self._head.target),
-        )
+        try:
+            visit = await self._traffic.access_control.admit(
+                care,
+                route.service,
+                self._head,
+                client=self.origin.client,
+                scheme="https" if self.origin.is_secure else "http",
+                target=route.forwarded_target(self._head.target),
+            )
+        except AuthDeniedError:
+            # The auth service may be part of the project, and its response may begin a session.
+            if (hold := route.hold_for(self._head.method)) is not None:
+                await self._confirm(hold)
+            raise
         self._adopt_policy(care, visit)
 
     def _adopt_policy(self, care: RoutePolicy | None, visit: Admission | None) -> None:
@@ -331,7 +371,7 @@ class Exchange:
             wire.close()
         # Only now, because the pool must know how long a connection has really been idle.
         if self._withheld is not None:
-            await self._confirm()
+            await self._confirm(self._output_hold())
             if self._pacer is not None:
                 self._pacer.on_response_confirmed()
             await self._client.send(self._withheld())
@@ -413,6 +453,7 @@ class Exchange:
             answer = await self._read_response_head(wire, pilot, stop_at_continue=True)
             if answer is not None:
                 return answer
+        self._is_confirming = False  # an interim response that was still waiting is left out
         await self._client.send(_CONTINUE)
         return None
 
@@ -435,7 +476,7 @@ class Exchange:
         """Upload the request body while relaying the response."""
         failure: UpstreamLostError | ClientGoneError | RejectedRequestError | None = None
         is_reusable = False
-        pacer = self._traffic.upload_pacer(self._client, self._hold)
+        pacer = self._traffic.upload_pacer(self._client, self._write_hold)
         self._pacer = pacer
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._upload, wire, payload, pacer, nursery.cancel_scope)
@@ -527,6 +568,8 @@ class Exchange:
 
     async def _pass_interim(self, answer: ResponseHead) -> None:
         if answer.status != 100 and self._head.minor == 1:
+            if self._hold is not None:
+                await self._confirm(self._output_hold())
             fields = response_fields(answer, self._head, request_id=self._request_id)
             interim = h11.InformationalResponse(status_code=answer.status, headers=fields, reason=answer.reason)
             # The response deadline must not interrupt a partly sent interim response.
@@ -536,12 +579,12 @@ class Exchange:
     async def _relay_response(self, wire: BufferedSocket, answer: ResponseHead) -> bool:
         """Send what is not withheld of `answer` and its body to the client; return whether `wire` can be reused."""
         assert self.route is not None, "response without a route"
-        is_held = self.route.holds_response(self._head, answer.status)
+        is_held = self._must_hold(self.route, answer)
         if is_held and answer.status < 500 and self.allocation in self._traffic.outliers.failing:
             self._traffic.record_recovery(self.service, self.allocation)  # whether or not the confirmation succeeds
         if answer.status == 101:
             if is_held:
-                await self._confirm()
+                await self._confirm(self._output_hold())
             await self._switch_protocols(wire, answer)
             return False
         body = make_reader(answer.framing, answer.length, is_response=True)
@@ -550,10 +593,26 @@ class Exchange:
             if self._withheld is None:
                 return False  # it has been idle while the stream's end waited, and the server may be closing it
         else:
-            await self._relay_body(wire, answer, body, self._start_response(answer), self._client.send)
+            await self._relay_body(wire, answer, body, self._start_response(answer), self._send_unheld)
         if self.route.is_published and not self._head.wants_keep_alive:
             return False  # the app has seen the client's wish to close
         return answer.is_keep_alive and not wire.buffer and may_reuse_after(self._head)
+
+    def _must_hold(self, route: Route, answer: ResponseHead) -> bool:
+        if self._hold is None:
+            return False
+        if route.is_published or not self._hold.is_read or answer.status == 101:
+            return True
+        has_credentials = bool(self._head.all(b"authorization"))
+        return not is_cacheable(self._head.method, answer.fields, has_credentials=has_credentials)
+
+    async def _send_unheld(self, piece: bytes) -> None:
+        """Send a piece of a response that is not held. A stream ends if its route begins to hold, as a tunnel does."""
+        assert self.route is not None, "response without a route"
+        if self._has_sent_piece and self._traffic.has_begun_to_hold(self.route) and self._present_hold() is not None:
+            raise ClientGoneError("the service has begun to fail over")
+        self._has_sent_piece = True
+        await self._client.send(piece)
 
     async def _relay_held(self, wire: BufferedSocket, answer: ResponseHead, body: BodyReader) -> None:
         """Withhold the whole response if it arrives promptly. Otherwise stream it, and confirm each piece."""
@@ -565,25 +624,27 @@ class Exchange:
         if body.is_over:
             self._withheld = beginning
             return
-        await self._confirm()
+        await self._confirm(self._output_hold())
         # For an HTTP/1.0 client, an orderly close would complete the response.
         self._client.set_reset_on_close(is_on=True)
         await self._client.send(beginning())
 
         # Any piece may acknowledge a write, as the messages of a gRPC stream do.
-        output = self._traffic.held_output(self._client, self._route_hold())
+        output = self._traffic.held_output(self._client, self._output_hold())
         await output.relay(lambda: self._relay_body(wire, answer, body, b"", output.send))
 
-    def _route_hold(self) -> WriteHold:
+    def _output_hold(self) -> WriteHold:
+        """Return the hold of the present response. A published port makes no exception for reads."""
         assert self.route is not None, "response without a route"
-        assert self.route.hold is not None, "only a route that holds output confirms it"
-        return self.route.hold
+        hold = self.route.hold if self.route.is_published else self._hold
+        assert hold is not None, "only a route that holds output confirms it"
+        return hold
 
-    async def _confirm(self) -> None:
+    async def _confirm(self, hold: WriteHold) -> None:
         """Wait until a standby has everything that was written so far. Raises RejectedRequestError."""
         self._is_confirming = True
         try:
-            await self._traffic.confirm_writes(self._route_hold())
+            await self._traffic.confirmations.confirm(hold)
         except OrcaError as error:
             raise unconfirmed(may_keep_alive=self.is_request_read) from error
         self._is_confirming = False

@@ -14,7 +14,8 @@ summed, including those of dead workers.
 State that must be counted in one place stays in the node's process. Connections that use a route with rate or
 concurrency limits, authentication or a circuit breaker, or a service that can scale to zero, are passed there
 (`for_worker`) and stay until the client disconnects. The node also serves the passthrough ports, and opens mesh
-connections to remote replicas for the workers. A worker holds responses itself, but the node confirms their writes.
+connections to remote replicas for the workers. A worker holds responses itself. The node confirms their writes, and
+gives it permits, with which it needs no help while nothing is written.
 
 Each worker does its own outlier detection and load balancing, and gives each revision its exact share of every 100
 requests that it serves.

@@ -13,9 +13,13 @@ import sys
 from pathlib import Path
 from typing import Final
 
+import msgspec
 import structlog
 import trio
 
+from node.app_data.replication.permits.exact_check import ExactCheck
+from node.app_data.replication.permits.local_confirmations import LocalConfirmations
+from node.app_data.replication.permits.permit import Permit
 from node.core.clock_and_ids import SystemClock
 from node.core.logging import configure_logging
 from node.core.trace_spans import Tracer
@@ -42,6 +46,7 @@ from node.proxy.workers.messages import (
     Drain,
     Drained,
     FinishConnections,
+    Grant,
     NodeMessage,
     PassedOn,
     PassedSpan,
@@ -82,6 +87,8 @@ class WorkerProcess:
         self._proxy.set_remote_dialer(self._dial)
         self._proxy.set_gate(lambda client, sockets: channel.send(client, *sockets))
         self._proxy.confirm_writes = self._confirm_writes
+        self._permits = LocalConfirmations(ExactCheck().has_changed, self._renew_permit)
+        self._proxy.set_local_confirmer(self._permits.confirms)
         self._proxy.run_as_worker(self._pass_on, AcceptBalancer(counts, begin.place, begin.workers).is_ahead)
         self._services: dict[ServiceId, RoutedService] = {}
         self._table = build_route_table(())
@@ -112,8 +119,9 @@ class WorkerProcess:
             case Dialed():
                 self._connected(order)
             case Confirmed():
-                if (waiting := self._confirmations.get(order.number)) is not None:  # unless it was cancelled
-                    waiting.send_nowait(order.is_stored)
+                self._on_confirmed(order)
+            case Grant():
+                self._permits.add(msgspec.msgpack.decode(order.permit, type=Permit), self._channel.take_socket())
             case FinishConnections():
                 self._nursery.start_soon(self._finish_connections, order.patience_s)
             case StopAccepting():
@@ -190,6 +198,14 @@ class WorkerProcess:
         if not is_stored:
             raise NotAvailableError(f"the writes of {hold.project} were not confirmed")
 
+    def _on_confirmed(self, reply: Confirmed) -> None:
+        if (waiting := self._confirmations.get(reply.number)) is not None:  # unless nothing waits for it
+            waiting.send_nowait(reply.is_stored)
+
+    def _renew_permit(self, hold: WriteHold) -> None:
+        """Ask for a confirmation that nothing waits for. That renews the lease, and brings the latest permit."""
+        self._channel.send(Confirm(number=next(self._numbers), hold=hold))
+
     async def _pass_on(self, connected: Connected, peer: str, received: bytes) -> None:
         """Pass a client to the node's process; TLS connections are tunnelled through this worker."""
         if not isinstance(connected, TlsSocket):
@@ -219,6 +235,7 @@ class WorkerProcess:
         """Send reports until cancelled."""
         last, told_at = None, -QUIET_REPORT_S
         while True:
+            self._permits.drop_expired()
             stats = self._proxy.stats()
             if stats != last or trio.current_time() - told_at >= QUIET_REPORT_S:
                 last, told_at = stats, trio.current_time()

@@ -88,6 +88,12 @@ class Confirmed(msgspec.Struct, frozen=True, kw_only=True, tag="Confirmed"):
     is_stored: bool
 
 
+class Grant(msgspec.Struct, frozen=True, kw_only=True, tag="Grant"):
+    """Carries the token of an encoded `permit`, with which the worker confirms unchanged data itself."""
+
+    permit: bytes
+
+
 class FinishConnections(msgspec.Struct, frozen=True, kw_only=True, tag="GiveLastAnswers"):
     """Close each connection after its next response, and report when the current clients are done."""
 
@@ -174,6 +180,7 @@ NodeMessage: TypeAlias = (
     | Drain
     | Dialed
     | Confirmed
+    | Grant
     | FinishConnections
     | StopAccepting
 )

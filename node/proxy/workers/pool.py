@@ -15,6 +15,7 @@ import trio
 
 from node.core.acme_challenge import ChallengeResponse
 from node.core.trace_spans import Tracer
+from node.proxy.holding.confirmations import IssuePermit
 from node.proxy.published_web_ports import ForGate
 from node.proxy.request_metrics import NO_TRAFFIC, ServiceTraffic
 from node.proxy.routing.route_table import RoutedService, RouteTable, Target
@@ -37,6 +38,7 @@ from node.proxy.workers.messages import (
     Drain,
     Drained,
     FinishConnections,
+    Grant,
     PassedOn,
     Report,
     RoutesApplied,
@@ -47,7 +49,6 @@ from node.proxy.workers.messages import (
 )
 from orca.backoff import Backoff
 from orca.child_processes import reap
-from orca.errors import OrcaError
 from orca.model.ids import AllocationId, ServiceId
 
 _log = structlog.get_logger("orca.proxy")
@@ -106,6 +107,7 @@ class MultiProcessProxy(ProxyServer):
         self._is_shutting_down = False
         self._past = Report(stats=ProxyStats(), services={}, queues={}, left_out=())
         self._tracer: Tracer | None = None
+        self._issue_permit: IssuePermit = lambda _hold, _holder: None
         self.acme_challenges.on_added = self._send_challenge
 
     # ------------------------------------------------------------------ updates for workers
@@ -137,6 +139,10 @@ class MultiProcessProxy(ProxyServer):
         super().set_tracer(tracer)
         self._tracer = tracer
         self._begin = msgspec.structs.replace(self._begin, share=tracer.share)
+
+    def set_permit_issuer(self, issue: IssuePermit) -> None:
+        """Use `issue` to get the permits of the workers."""
+        self._issue_permit = issue
 
     def _send_challenge(self, proof: ChallengeResponse) -> None:
         for worker in self._workers:
@@ -391,18 +397,14 @@ class MultiProcessProxy(ProxyServer):
             worker.channel.send(Dialed(number=number), bare_socket(stream))
 
     async def _confirm_for(self, worker: Worker, asked: Confirm) -> None:
-        """Confirm writes on behalf of a worker; never raises."""
-        is_stored = False
-        try:
-            await self.confirm_writes(asked.hold)
-        except OrcaError:
-            pass  # The worker tells the client.
-        except Exception:  # noqa: BLE001 - a bug in one request must not end the others
-            self._traffic.counters.bugs += 1
-            _log.exception("proxy_confirmation_failed", project=asked.hold.project)
-        else:
-            is_stored = True
+        """Confirm writes on behalf of a worker, and give it a permit if there is one; never raises."""
+        is_stored = await self._traffic.confirmations.try_to_confirm(asked.hold)
         worker.channel.send(Confirmed(number=asked.number, is_stored=is_stored))
+
+        issued = self._issue_permit(asked.hold, worker) if is_stored else None
+        if issued is not None:
+            permit, token = issued
+            worker.channel.send(Grant(permit=msgspec.msgpack.encode(permit)), token)
 
     def _remember(self, report: Report) -> None:
         """Keep a dead worker's counters, so that the totals never decrease."""

@@ -2,7 +2,8 @@
 
 Three hosts keep their data on this machine's disk. Isso and WordPress each run twice on the same host, with and without
 `failover`, and are measured in turns. The parts run in the order of `PARTS`. Those after `latency` find its files and
-history in the pool, if it was selected. The part `writes` has clusters of its own (`held_writes`).
+history in the pool, if it was selected. The parts `writes` and `output` have clusters of their own (`held_writes`,
+`held_output`).
 """
 
 import argparse
@@ -24,8 +25,10 @@ from typing import NamedTuple
 import psutil
 
 from simulations.bench.report import Measurement, print_progress, show
+from simulations.bench.system.held_output.rows import ROWS as OUTPUT_ROWS
 from simulations.bench.system.held_ports import measure_held_ports
-from simulations.bench.system.held_writes.rows import ROWS, measure_held_writes
+from simulations.bench.system.held_writes.comparison import compare_releases
+from simulations.bench.system.held_writes.rows import ROWS as WRITE_ROWS
 from tests.support.apps.failover import (
     SETTING,
     failover_view,
@@ -43,10 +46,12 @@ from tests.support.hosts.slow_links import delayed_packets, limited_rate, round_
 
 BENCH = "takeover"
 PARTS = (
-    "writes", "idle", "wear", "ports", "throughput", "latency", "no-write", "delay", "busy", "upload", "steady",
-    "more-files", "power-cut",
+    "writes", "output", "idle", "wear", "ports", "throughput", "latency", "no-write", "delay", "busy", "upload",
+    "steady", "more-files", "power-cut",
 )  # fmt: skip
 """`wear` is early, because the deletion of other projects' snapshots would count as its writes."""
+COMPARED = {"writes": WRITE_ROWS, "output": OUTPUT_ROWS}
+"""The rows of the parts that also measure the last release."""
 ROUNDS = 3
 LOAD_S = 8
 IDLE_PROJECTS = 10
@@ -485,10 +490,11 @@ def main(options):
     found = []
     failed = []
     selected = [part for part in PARTS if part in (options.only or PARTS)]
-    if "writes" in selected:
-        selected.remove("writes")
-        if not run_part("writes", lambda: measure_held_writes(options), found):
-            failed.append("writes")
+    for part, rows in COMPARED.items():
+        if part in selected:
+            selected.remove(part)
+            if not run_part(part, functools.partial(compare_releases, rows, options), found):
+                failed.append(part)
     if selected:
         failed += run_on_one_cluster(selected, options, found)
 
@@ -507,9 +513,9 @@ if __name__ == "__main__":
     parser.add_argument("--samples", type=int, default=300, help="POSTs for a p99; a p50 alone takes a third of them")
     parser.add_argument("--upload-mb", type=int, default=1000, help="the size of the large upload")
     parser.add_argument("--minutes", type=float, default=60, help="how long the steady writes last")
-    writes = parser.add_argument_group("the part `writes`")
-    writes.add_argument("--row", action="append", choices=ROWS, help="measure only these rows")
-    writes.add_argument("--seconds", type=float, default=30, help="for each figure; half of it for the large data")
+    writes = parser.add_argument_group("the parts `writes` and `output`")
+    writes.add_argument("--row", action="append", choices=[*WRITE_ROWS, *OUTPUT_ROWS], help="measure only these rows")
+    writes.add_argument("--seconds", type=float, default=30, help="for a figure; many take a fixed share of it")
     writes.add_argument("--no-baseline", action="store_true", help="leave out the last release")
     writes.add_argument("--full-database", action="store_true", help="write all 5 GB of the large database")
     sys.exit(0 if main(parser.parse_args()) else 1)

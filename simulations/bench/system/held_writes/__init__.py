@@ -1,5 +1,5 @@
 """The part `writes` of the benchmark `takeover`: sustained held writes, in this checkout and in the last release.
 
-Each gets a cluster of its own, one after the other. `rows` lists what is measured, `clients` makes the load, and `app`
-runs in the containers.
+Each gets a cluster of its own, one after the other (`comparison`). `rows` lists what is measured, `clients` makes the
+load, and `app` runs in the containers.
 """

@@ -1,7 +1,8 @@
 """The app that the benchmark deploys. Its argument names the data in its volume, which it creates before it listens.
 
-On port 80, a POST makes one small write, and a PUT stores its body in a file. On port 9000, each line gets one byte in
-reply, and the line `write` starts ten writes a second for as long as its connection lasts.
+On port 80, a POST makes one small write, a PUT stores its body in a file, and a GET of /logged adds a line to a log. On
+port 9000, each line gets one byte in reply, and the line `write` starts ten writes a second for as long as its
+connection lasts.
 """
 
 import http.server
@@ -104,6 +105,9 @@ class Requests(http.server.BaseHTTPRequestHandler):
         self.do_GET()
 
     def do_GET(self):
+        if self.path == "/logged":
+            with (DATA / "access.log").open("a") as log:
+                print(self.client_address[0], self.log_date_time_string(), self.requestline, 200, file=log)
         self.wfile.write(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
 
     def log_message(self, *_):

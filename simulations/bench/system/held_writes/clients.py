@@ -18,19 +18,21 @@ def connect(cluster, host, port):
     return link
 
 
-def request_times_s(project, method, clients, seconds, body=b""):
-    """Send requests back to back through the route on the owner, and return how long each has taken."""
-    head = f"{method} / HTTP/1.1\r\nHost: {project.domain}\r\nContent-Length: {len(body)}\r\n\r\n"
+def request_times_s(project, method, clients, seconds, body=b"", *, path="/", through=None, interval_s=0):
+    """Send requests through the route, by default back to back and on the owner. Return how long each has taken."""
+    head = f"{method} {path} HTTP/1.1\r\nHost: {project.domain}\r\nContent-Length: {len(body)}\r\n\r\n"
     request = head.encode() + body
     end_at = time.monotonic() + seconds
 
     def run_client(_number):
         times_s = []
-        with connect(project.cluster, project.owner, 80) as link:
+        with connect(project.cluster, through or project.owner, 80) as link:
             while (began_at := time.monotonic()) < end_at:
                 link.sendall(request)
                 _receive_success(link)
                 times_s.append(time.monotonic() - began_at)
+                if interval_s:
+                    time.sleep(max(0, interval_s - times_s[-1]))
         return times_s
 
     with ThreadPoolExecutor(clients) as threads:

@@ -11,7 +11,9 @@ import psutil
 
 from simulations.bench.report import print_progress
 from simulations.bench.system.held_writes import app, clients
-from tests.support.apps.failover import failover_view, wait_for_protection
+from tests.support.apps.failover import failover_view, set_failover, wait_for_protection
+from tests.support.apps.images import push_app_image
+from tests.support.apps.sites import Blog
 from tests.support.hosts.cluster import Cluster, wait_for
 from tests.support.hosts.host import Host
 from tests.support.hosts.registry import PGDATA
@@ -20,6 +22,8 @@ PGBENCH_SCALE = 16
 """With fewer branches than clients, these would mostly wait for each other's locks."""
 QUIET_PERCENT = 20
 SETTLE_S_MAX = 5
+NGINX = """daemon off; events {}
+http { access_log off; keepalive_requests 1000000; server { listen 80; return 200 ''; } }"""
 
 
 @dataclass
@@ -73,6 +77,33 @@ class Projects:
             return self._deploy_app("empty", 9002, fails_over=False)
 
     @functools.cached_property
+    def small(self):
+        """The app with nothing but its database."""
+        return self._deploy_held_app("empty", 9006, name="small")
+
+    @functools.cached_property
+    def nginx(self):
+        """It responds so quickly that the proxy's own time decides the rate."""
+        project = Project(self._cluster, "nginx", 0)
+        service = {
+            "image": "nginx:stable",
+            "command": ["sh", "-c", 'echo "$$0" > /tmp/nginx.conf; exec nginx -c /tmp/nginx.conf', NGINX],
+            "volumes": ["data:/data"],
+            "x-orca": {"port": 80, "domain": project.domain},
+        }
+        project.deploy(service, fails_over=True)
+        project.wait_for_standbys()
+        return project
+
+    @functools.cached_property
+    def blog(self):
+        push_app_image(self._cluster.registry, "mariadb:10")
+        site = Blog(self._cluster, self._cluster.hosts[0])
+        set_failover(site)
+        site.install()
+        return site
+
+    @functools.cached_property
     def pieces(self):
         return self._deploy_held_app("full-pieces" if self._is_database_full else "pieces", 9003)
 
@@ -96,15 +127,15 @@ class Projects:
         project.wait_for_standbys()
         return project
 
-    def _deploy_held_app(self, kind, port):
-        project = self._deploy_app(kind, port, fails_over=True)
+    def _deploy_held_app(self, kind, port, name=""):
+        project = self._deploy_app(kind, port, name, fails_over=True)
         project.wait_for_standbys()
         # These start the helper processes, and show the owner that each standby can apply an increment.
         clients.request_times_s(project, "POST", 1, 2)
         return project
 
-    def _deploy_app(self, kind, port, *, fails_over):
-        project = Project(self._cluster, kind, port)
+    def _deploy_app(self, kind, port, name="", *, fails_over):
+        project = Project(self._cluster, name or kind, port)
         service = {
             "image": "python:3.11-slim",
             "init": True,

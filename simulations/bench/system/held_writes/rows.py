@@ -1,32 +1,17 @@
-"""Measure each row on the last release and on this checkout, and compare the two."""
+"""The rows of the part `writes`."""
 
-import operator
 import os
 import statistics
 import time
-import traceback
-from typing import NamedTuple
 
-from simulations.bench.report import Measurement, print_progress
 from simulations.bench.system.held_writes import clients
-from simulations.bench.system.held_writes.projects import Projects, let_settle
+from simulations.bench.system.held_writes.comparison import Figure, Goal
+from simulations.bench.system.held_writes.projects import let_settle
 from tests.support.apps.failover import pool_usage
-from tests.support.hosts.cluster import running_cluster
-from tests.support.hosts.engines import current_docker
-from tests.support.hosts.releases import LAST_RELEASE, export_commit, working_tree
 
 UPLOAD_BYTES = 20 * 2**20
 READ_PAUSE_S = 0.005
 """Of reads back to back, so few would follow a write that the 99th percentile would miss them."""
-
-
-class Figure(NamedTuple):
-    """A result with its goal. Without one, it is a rate that must not be below the last release's."""
-
-    what: str
-    result: float
-    unit: str
-    goal: float | None = None
 
 
 def writes_per_s(project, client_count, seconds):
@@ -77,12 +62,12 @@ def reads_beside_writes(projects, seconds):
 
 def database(projects, seconds):
     rate, _ = writes_per_s(projects.pieces, 1, seconds / 2)
-    yield Figure("a 5 GB database in 100,000 pieces, writes", rate, "/s")
+    yield Figure("a 5 GB database in 100,000 pieces, writes", rate, "/s", goal=1, goal_of=Goal.RATIO)
 
 
 def directory(projects, seconds):
     rate, _ = writes_per_s(projects.directory, 1, seconds / 2)
-    yield Figure("a directory of 100,000 files, writes", rate, "/s")
+    yield Figure("a directory of 100,000 files, writes", rate, "/s", goal=1, goal_of=Goal.RATIO)
 
 
 def postgres(projects, seconds):
@@ -90,7 +75,7 @@ def postgres(projects, seconds):
     for what, client_count in (("one client", 1), ("sixteen clients", 16)):
         let_settle()
         rate = clients.transactions_per_s(project, client_count, seconds / 2)
-        yield Figure(f"pgbench, {what}, transactions", rate, "/s")
+        yield Figure(f"pgbench, {what}, transactions", rate, "/s", goal=1, goal_of=Goal.RATIO)
 
 
 ROWS = {
@@ -104,50 +89,3 @@ ROWS = {
     "postgres": postgres,
 }
 """In the order in which they run. Those that leave much data for btrfs to clean up come after the sensitive ones."""
-
-
-def measure_release(name, release, options):
-    """Return the figures of the selected rows on a new cluster, and the rows that have failed."""
-    figures = []
-    failed = []
-    configure = operator.methodcaller("use_transport", options.transport)
-    settings = {"has_registry": True, "is_on_disk": not options.in_memory, "has_workstation": False}
-    with running_cluster([current_docker()] * 3, release=release, configure=configure, **settings) as cluster:
-        projects = Projects(cluster, is_database_full=options.full_database)
-        for row, measure in ROWS.items():
-            if options.row and row not in options.row:
-                continue
-            began_at = time.monotonic()
-            try:
-                for figure in measure(projects, options.seconds):
-                    print_progress(f"{name}: {figure.what}: {figure.result:.4g} {figure.unit}")
-                    figures.append(figure)
-            except (AssertionError, OSError):  # the other rows can still use the cluster
-                traceback.print_exc()
-                failed.append(f"{row} on {name}")
-            print_progress(f"{name}: {row} took {time.monotonic() - began_at:.0f} s")
-    return figures, failed
-
-
-def measure_held_writes(options):
-    """Yield the checkout's figures, with the last release's as their baseline."""
-    figures, failed = measure_release("this checkout", working_tree(), options)
-    baselines = {}
-    if not options.no_baseline:
-        released, failed_in_release = measure_release(LAST_RELEASE, export_commit(LAST_RELEASE), options)
-        baselines = {figure.what: figure.result for figure in released}
-        failed += failed_in_release
-
-    for figure in figures:
-        yield Measurement(
-            bench="takeover",
-            what=figure.what,
-            unit=figure.unit,
-            result=figure.result,
-            limit=baselines.get(figure.what),
-            limit_name=LAST_RELEASE,
-            goal=1 if figure.goal is None else figure.goal,
-            is_goal_of_ratio=figure.goal is None,
-            is_goal_minimum=figure.unit == "/s",
-        )
-    assert not failed, f"these rows failed: {', '.join(failed)}"

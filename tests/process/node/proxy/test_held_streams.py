@@ -53,6 +53,7 @@ async def open_stream(world, kind, **fields):
 
     if kind == "websocket":
         await serve(world, switch_and_echo, **fields)
+        world.proxy.set_local_confirmer(lambda hold: hold.is_read)  # for the 101
         client = await world.client()
         await client.send(b"GET / HTTP/1.1\r\nHost: a\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n")
         assert (await client.head()).startswith(b"HTTP/1.1 101 ")
@@ -168,5 +169,5 @@ async def test_published_port_80_gets_unclaimed_names_with_the_clients_own_addre
 
         await client.send(b"GET / HTTP/1.1\r\nHost: claimed.example\r\n\r\n")
         assert (await client.answer()).startswith(b"HTTP/1.1 404 ")
-        assert clients == ["127.0.0.1"]
+        assert (clients, standby.holds) == (["127.0.0.1"], [HOLD])
         assert upstream.received == b"GET / HTTP/1.1\r\nHost: other.example\r\nX-Forwarded-Proto: https\r\n\r\n"

@@ -1,4 +1,4 @@
-"""No path through the proxy lets the success of a held request out before its writes are confirmed."""
+"""No path through the proxy lets a held response out before the writes before it are confirmed."""
 
 import gzip
 import math
@@ -27,6 +27,7 @@ from tests.support.node.mesh.credentials import TrustedCluster
 from tests.support.node.proxy.proxy_world import OK, proxy_world, simple, until
 
 HOLD = WriteHold(project="default", group="g1", epoch=1, timeout_s=30.0)
+READ_HOLD = replace(HOLD, is_read=True)
 CHUNKED = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n"
 STREAMS = {
     "length": (b"1.1", b"HTTP/1.1 200 OK\r\nContent-Length: 6\r\n\r\nfirst", b"!", b"!"),
@@ -77,7 +78,7 @@ async def serve(world, handler=simple, **fields):
     return upstream
 
 
-async def check_held(world, asked=None):
+async def check_held(world, asked=None, hold=HOLD):
     """The same request fails and then succeeds on one connection, each time only after its single confirmation."""
     standby, client = Standby(world), await world.client()
     for count, is_stored in enumerate((False, True), 1):
@@ -87,7 +88,7 @@ async def check_held(world, asked=None):
         standby.answer(is_stored)
         answer = await client.answer()
         assert answer.startswith(b"HTTP/1.1 200 " if is_stored else b"HTTP/1.1 504 ")
-    assert standby.holds == [HOLD, HOLD]
+    assert standby.holds == [hold, hold]
 
 
 @pytest.mark.parametrize("method", [*HELD_METHODS, "MOVE", "MKCOL", "MKCALENDAR", "UNKNOWN"])
@@ -146,45 +147,6 @@ async def test_proxy_without_a_confirmer_explains_and_blames_no_replica():
         assert (world.proxy.ejected(), world.proxy.stats().upstream_errors) == ((), 0)
 
 
-async def test_get_stays_on_the_fast_path(monkeypatch):
-    async with proxy_world() as world:
-        await serve(world)
-        client = await world.client()
-        await client.send(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n")
-        await client.answer()  # which leaves a pooled connection
-        monkeypatch.setattr("node.proxy.server.ClientConnection", None)
-        await client.send(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n")
-        assert (await client.answer()).endswith(b"ok")
-
-
-@pytest.mark.parametrize(
-    ("start", "status", "is_held"),
-    [
-        (b"POST /", b"204", True),
-        (b"POST /", b"303", True),
-        (b"POST /", b"400", False),
-        (b"POST /", b"404", False),
-        (b"POST /", b"409", True),
-        (b"PUT /", b"412", True),
-        (b"DELETE /", b"404", True),
-        (b"GET /", b"302", True),
-        (b"GET /", b"304", False),
-        (b"PROPFIND /", b"207", False),
-        (b"GET /socket.io/?EIO=4&transport=polling", b"200", True),
-    ],
-)
-async def test_response_is_held_if_it_can_mean_that_something_is_saved(start, status, is_held):
-    async def respond(peer):
-        while await peer.head():
-            await peer.send(b"HTTP/1.1 %b X\r\nContent-Length: 0\r\n\r\n" % status)
-
-    async with proxy_world() as world:
-        await serve(world, respond)
-        for _ in range(2):  # the second finds a pooled connection, and so may take the fast path
-            answer = await world.ask(start + b" HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n")
-            assert answer[9:12] == (b"504" if is_held else status)
-
-
 async def test_list_with_the_common_methods_also_holds_the_others():
     async with proxy_world() as world:
         await serve(world, rules=RouteRules(hold=(*HELD_METHODS, "GET")))
@@ -225,13 +187,13 @@ async def test_success_before_the_upload_is_held():
         assert answer.startswith(b"HTTP/1.1 504 ")
 
 
-async def test_upgrade_of_a_held_method_is_held():
+async def test_upgrade_is_held():
     async def switch(peer):
         await peer.head()
         await peer.send(b"HTTP/1.1 101 X\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n")
 
     async with proxy_world() as world:
-        await serve(world, switch, rules=RouteRules(hold=("GET",)))
+        await serve(world, switch)
         client = await world.client()
         await client.send(b"GET / HTTP/1.1\r\nHost: a\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n")
         assert (await client.head()).startswith(b"HTTP/1.1 504 ")
@@ -293,6 +255,7 @@ async def test_request_that_may_have_been_sent_is_not_replayed(method):
     async with proxy_world() as world:
         upstreams = [await world.upstream(vanish, name) for name in ("a", "b")]
         world.route(*(one.target for one in upstreams), hold=HOLD)
+        world.proxy.set_local_confirmer(lambda hold: hold.is_read)
         for _ in range(20):  # which leaves pooled connections, and a budget for retries
             await world.ask(b"GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n")
         answer = await world.ask(method + b" / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n")
@@ -322,8 +285,9 @@ async def test_http2_client_is_held_and_an_unconfirmed_stream_is_reset():
     async with proxy_world() as world:
         await serve(world, stream)
         standby, client = Standby(world), await speak(world, TestAuthority())
-        standby.answer(False)
-        assert (await client.answer(await client.ask(method="POST")))[0] == "504"
+        for method in ("GET", "POST"):
+            standby.answer(False)
+            assert (await client.answer(await client.ask(method=method)))[0] == "504"
         standby.answer(True)
         standby.answer(False)
         number = await client.ask(method="POST")
@@ -362,14 +326,12 @@ async def test_replica_behind_a_mesh_tunnel_is_held(monkeypatch):
                 await check_held(world)
 
 
-async def test_wasm_replica_is_not_called_directly_for_a_held_request():
+@pytest.mark.parametrize(("asked", "hold"), [(request(body=b"a"), HOLD), (request(b"GET"), READ_HOLD)])
+async def test_direct_call_of_a_wasm_replica_is_held(asked, hold):
     async with inside_world(Limits()) as (world, speaker, _):
-        upstream = await world.upstream()
-        world.route(replace(NOWHERE, host_port=upstream.port), hold=HOLD)
-        await check_held(world, request(body=b"a"))
-        assert speaker.requests == []
-        await world.ask(b"GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n")
-        assert len(speaker.requests) == 1
+        world.route(NOWHERE, hold=HOLD)
+        await check_held(world, asked, hold)
+        assert len(speaker.requests) == 2
 
 
 @pytest.mark.parametrize("copy_max", [0, 5], ids=["in a worker", "passed to the node"])
@@ -379,3 +341,4 @@ async def test_worker_processes_hold(tmp_path, copy_max):
         await wait_until_both_listen()
         await wait_until_applied(world)
         await check_held(world)
+        await check_held(world, request(b"GET"), READ_HOLD)

@@ -207,6 +207,9 @@ async def test_rejection_during_a_pause_reaches_the_client():
         client = await start_upload(world, request(body=bytes(2 * MIB)))
         await standby.asked(1)
         may_reject.set()
+        await standby.asked(2)
+        assert has_nothing(client)
+        standby.answer(True)
         assert (await client.answer()).startswith(b"HTTP/1.1 413 ")
         assert world.proxy.stats().upstream_errors == 0
 

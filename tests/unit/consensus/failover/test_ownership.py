@@ -101,7 +101,43 @@ def test_standby_becomes_a_guarantor_in_the_entry_that_makes_it_synchronous():
 @pytest.mark.parametrize(("prefer", "goes_alone"), [(Priority.DURABILITY, False), (Priority.AVAILABILITY, True)])
 def test_owner_without_a_standby_goes_on_alone_only_for_availability(prefer, goes_alone):
     after = step(group(settings=FailoverSpec(prefer=prefer), since_ms=1), a=copy())
-    assert (after.is_asynchronous, after.is_protected) == (goes_alone, not goes_alone)
+    assert (after.is_asynchronous, after.is_protected, after.has_no_standby) == (goes_alone, False, True)
+
+
+@pytest.mark.parametrize(
+    ("since_ms", "copies", "is_recorded"),
+    [
+        (1, {"a": copy()}, True),
+        (None, {"a": copy()}, False),
+        (NOW_MS - PATIENCE_MS + 1, {"a": copy()}, False),
+        (1, {"a": copy(failing=("b",)), "b": copy(), "c": copy(fault=CopyFault.DAMAGED)}, True),
+        (1, {"a": copy(failures={"b": "it is slow"}), "b": copy()}, False),
+        (1, {"a": copy(version=VERSION - 1)}, False),
+        (1, {}, False),
+    ],
+)
+def test_loss_of_every_standby_is_recorded_only_beside_a_working_owner(since_ms, copies, is_recorded):
+    after = step(group(since_ms=since_ms), **copies)
+    assert (after.has_no_standby, after.is_protected) == (is_recorded, not is_recorded)
+    assert (after.guarantors, after.is_asynchronous) == (("b", "c"), False)
+
+
+@pytest.mark.parametrize("sign", ["could_move", "is_about_to_move"])
+def test_owner_that_reaches_no_healthy_standby_stays_protected(sign):
+    copies = {"a": copy(failing=("b", "c")), "b": copy(), "c": copy()}
+    reports = {node: CopyReport(group="g1", mount=f"mount-{node}", **one) for node, one in copies.items()}
+    assert advance(group(since_ms=1), Evidence(reports=reports, now_ms=NOW_MS, **{sign: True})).is_protected
+
+
+def test_no_standby_takes_over_until_it_has_what_the_reads_showed():
+    alone = step(group(since_ms=1), a=copy())
+    assert step(alone, b=copy(), c=copy()).phase is SERVING
+
+    rejoined = step(alone, a=copy(version=alone.version, following=("b",)), b=copy())
+    assert (rejoined.has_no_standby, rejoined.is_protected) == (False, False)
+    for version, is_protected in ((alone.version, False), (rejoined.version, True)):
+        owner = copy(version=version, following=("b",), is_confirmed=True)
+        assert step(rejoined, a=owner, b=copy()).is_protected is is_protected
 
 
 @pytest.mark.parametrize(

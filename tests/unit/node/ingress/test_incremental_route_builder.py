@@ -112,6 +112,7 @@ def test_hold_follows_the_epoch_although_the_service_is_unchanged() -> None:
     for epoch in (1, 2):
         state.failover[project] = replace(group, epoch=epoch, volumes=(VolumeRef(id="default/data"),))
         assert epochs() == [None, epoch], "only web has failover"
+        assert node.table.by_id[web.id].hold.service == web.id
     del state.failover[project]
     assert epochs() == [None, None]
 

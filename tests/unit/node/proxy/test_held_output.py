@@ -1,13 +1,16 @@
-"""The queue of a held stream keeps order, bounds its memory and shares confirmations."""
+"""The queue of a held stream keeps order and bounds its memory, and many streams share confirmations."""
 
 import random
+from contextlib import closing
 
 import pytest
 import trio
 
-from node.proxy import held_output
 from node.proxy.errors import UpstreamLostError
-from node.proxy.held_output import HeldOutput, SharedBacklog
+from node.proxy.holding import held_output
+from node.proxy.holding.confirmations import ProxyConfirmations
+from node.proxy.holding.held_output import HeldOutput, SharedBacklog
+from node.proxy.transport.epoll_reactor import Reactor
 from orca.model.failover import WriteHold
 
 HOLD = WriteHold(project="shop", group="g1", epoch=1, timeout_s=30.0)
@@ -51,7 +54,7 @@ async def test_many_streams_share_confirmations_and_none_overtakes_its_write(aut
 
     async def stream():
         client = Client(check)
-        output = HeldOutput(client, HOLD, confirm, shared)
+        output = HeldOutput(client, HOLD, proxy.confirm, shared)
         sent = []
 
         async def produce():
@@ -65,9 +68,16 @@ async def test_many_streams_share_confirmations_and_none_overtakes_its_write(aut
         await output.relay(produce)
         assert client.pieces == sent
 
-    async with trio.open_nursery() as nursery:
-        for _ in range(100):
-            nursery.start_soon(stream)
+    proxy = ProxyConfirmations(pytest.fail)
+    proxy.confirm_writes = confirm
+    with closing(Reactor(pytest.fail)) as reactor, closing(proxy):
+        async with trio.open_nursery() as running:
+            proxy.start(reactor, running)
+            running.start_soon(reactor.run)
+            async with trio.open_nursery() as streams:
+                for _ in range(100):
+                    streams.start_soon(stream)
+            running.cancel_scope.cancel()
     assert confirmations < written / 2
     assert shared.queued_bytes == 0
 

@@ -6,6 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 import trio
+from msgspec.structs import replace
 from trio.testing import memory_stream_pair
 
 from consensus.state.allocation_table import AllocationTable
@@ -90,6 +91,18 @@ async def test_ingress_gives_up_when_the_progress_ends(autojump_clock, nursery, 
     with pytest.raises(NotAvailableError, match="no standby has it"):
         await confirmations(nursery, node, stall)[0].confirm(HOLD)
     assert trio.current_time() == 630
+
+
+async def test_owner_learns_that_another_node_asks_for_a_read(nursery):
+    asked = []
+
+    async def confirm_here(hold, _on_progress, **_options):
+        asked.append(hold.is_read)
+
+    ingress, _ = confirmations(nursery, "b", confirm_here)
+    for is_read in (True, False):
+        await ingress.confirm(replace(HOLD, is_read=is_read, service="shop/web"))
+    assert asked == [True, False]
 
 
 async def test_ingress_gives_up_as_soon_as_the_epoch_has_ended(autojump_clock, nursery):

@@ -14,7 +14,7 @@ from node.app_data.replication.shipping import (
     RETRY,
     Shipping,
 )
-from orca.model.failover import CopyFault, CopyReport, SnapshotId
+from orca.model.failover import CopyFault, CopyReport, SnapshotId, WriteHold
 from tests.unit.consensus.failover.groups import EPOCH, VERSION, group, snapshots
 
 RECORD = MemberRecord(node="a", group=group(), snapshots=snapshots(1), has_live=True)
@@ -80,6 +80,24 @@ def test_asynchronous_owner_confirms_with_its_own_snapshot():
     assert not shipping.is_confirmed(ticket)
     run_round(shipping, 2)
     assert shipping.is_confirmed(ticket)
+
+
+@pytest.mark.parametrize(
+    ("fields", "passes"),
+    [({}, True), ({"is_read": False}, False), ({"epoch": EPOCH - 1}, False), ({"group": "g0"}, False)],
+)
+def test_read_of_this_epoch_passes_while_the_adopted_version_has_no_standby(fields, passes):
+    hold = WriteHold(**{"project": "shop", "group": "g1", "epoch": EPOCH, "timeout_s": 30.0, "is_read": True, **fields})
+    shipping = shipping_of()
+    for node in ("b", "c"):
+        shipping.on_failure(node, "it does not respond", 0.0)
+    assert not shipping.lets_pass(hold), "an owner that is cut off sees the same"
+    assert report(shipping).failing == ("b", "c")
+
+    shipping.adopt(group(version=VERSION + 1, synchronous=(), is_protected=False))
+    assert shipping.lets_pass(hold) is passes
+    shipping.adopt(group(version=VERSION + 2, synchronous=("b",), is_protected=False))
+    assert not shipping.lets_pass(hold)
 
 
 def test_new_version_is_confirmed_only_by_a_later_round_on_a_standby_that_still_counts():

@@ -10,7 +10,6 @@ begins small. It grows only while the client has taken everything and waits for 
 from collections import deque
 from collections.abc import Awaitable, Callable
 from typing import Final
-from weakref import WeakValueDictionary
 
 import trio
 
@@ -18,7 +17,7 @@ from node.core.wakeup import Wakeup
 from node.proxy.errors import ClientGoneError, TransportError
 from node.proxy.output_gate import ConfirmWrites
 from node.proxy.transport.buffered_socket import READ_BYTES, BufferedSocket
-from orca.errors import NotAvailableError, OrcaError
+from orca.errors import OrcaError
 from orca.model.failover import WriteHold
 
 WINDOW_BYTES_MIN: Final = 128 * 1024
@@ -28,46 +27,14 @@ SHARED_BYTES_MAX: Final = 128 * 2**20
 """Once the streams of a process have queued this much together, each reads ahead only by `WINDOW_BYTES_MIN`."""
 CONFIRMATIONS_MAX: Final = 3
 """Apps often send a reply in several pieces. With one confirmation at a time, the second would wait twice as long."""
-SHARED_CONFIRMATIONS_MAX: Final = 16
 _PIECE_OVERHEAD_BYTES: Final = 64
 
 
-class _SharedConfirmations:
-    """Lets the streams under one hold share confirmations. A message to a thousand WebSockets needs only a few."""
-
-    def __init__(self, hold: WriteHold, confirm: ConfirmWrites) -> None:
-        self._hold = hold
-        self._confirm_writes = confirm
-        self._turns = trio.Semaphore(SHARED_CONFIRMATIONS_MAX)
-        self._last_begun = 0
-        self._last_succeeded = 0
-        self._last_failed = 0
-
-    async def confirm(self) -> None:
-        """Return once a confirmation that began after this call has succeeded. Raises OrcaError."""
-        first_valid = self._last_begun + 1
-        async with self._turns:
-            if self._last_succeeded >= first_valid:
-                return
-            if self._last_failed >= first_valid:
-                raise NotAvailableError(f"the data of {self._hold.project} is not confirmed")
-
-            self._last_begun += 1
-            number = self._last_begun
-            try:
-                await self._confirm_writes(self._hold)
-            except OrcaError:
-                self._last_failed = max(self._last_failed, number)
-                raise
-            self._last_succeeded = max(self._last_succeeded, number)
-
-
 class SharedBacklog:
-    """What the held streams of one process have in common: the bytes that wait, and their confirmations."""
+    """The bytes that wait in all held streams of one process."""
 
     def __init__(self) -> None:
         self.queued_bytes = 0
-        self.confirmations: WeakValueDictionary[WriteHold, _SharedConfirmations] = WeakValueDictionary()
 
 
 class HeldOutput:
@@ -75,7 +42,8 @@ class HeldOutput:
 
     def __init__(self, client: BufferedSocket, hold: WriteHold, confirm: ConfirmWrites, shared: SharedBacklog) -> None:
         self._client = client
-        self._standby = shared.confirmations.setdefault(hold, _SharedConfirmations(hold, confirm))
+        self._hold = hold
+        self._confirm = confirm
         self._shared = shared
         self._changed = Wakeup()
         self._pieces: deque[bytes] = deque()
@@ -153,7 +121,7 @@ class HeldOutput:
             covered = self._read
             self._asked = covered
             try:
-                await self._standby.confirm()
+                await self._confirm(self._hold)
             except OrcaError as error:
                 self._failure = ClientGoneError(error.message)
                 self._nursery.cancel_scope.cancel()
