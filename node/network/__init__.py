@@ -18,8 +18,8 @@ The daemon programs the network and the kernel carries it, so traffic does not d
 * TCP connections that the kernel cannot forward are redirected to `tcp_relay`, which waits for a ready replica and
   reaches it over the mesh. It also takes those that must be counted for scale-to-zero.
 * For a published port that the ingress serves, `client_addresses` connects to the replica from the client's address.
-* What leaves a project that fails over waits for a standby (`packet_hold`). The relay holds the replies that it carries
-  (`held_stream`).
+* What leaves one of the `held_projects` waits for a standby (`packet_hold`). The relay holds the replies that it
+  carries (`held_stream`).
 * WebAssembly guests get the same names and the relay through `guest_access`, without root or Docker.
 
 `discovery_startup` starts DNS, the rules and the relay when a container first needs them. That takes root, `ip` and

@@ -10,7 +10,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
-from node.network.packet_hold.policy import is_cut_off, project_hold
+from node.network.held_projects import is_cut_off, project_hold
 from node.network.tcp_relay import Relay
 from orca.errors import OrcaError
 from orca.model.allocation import DesiredStatus

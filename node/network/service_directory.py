@@ -22,7 +22,7 @@ from node.network.backend_selection import (
     taking_traffic,
 )
 from node.network.forwarding_table import Container, Inherited, RemoteContainer, ServiceRoute, Table
-from node.network.packet_hold.policy import holds_replies, project_hold
+from node.network.held_projects import holds_replies, project_hold
 from node.network.replica_addresses import LocalAddresses, RemoteAddresses, is_reusable
 from node.network.service_addresses import (
     AddressBook,

@@ -84,8 +84,8 @@ class NodeFacts(msgspec.Struct, frozen=True, kw_only=True):
     owner_uid: int | None = None
     owner_name: str = ""
     closed_ports: tuple[ClosedPort, ...] = ()
-    hold_problem: str = ""
-    """Why it cannot hold the packets that leave a project."""
+    hold_problem: str = msgspec.field(default="", name="redirect_problem")
+    """Why it cannot hold the packets that leave a project. The API has released the other name."""
     unheld_networks: dict[str, str] = {}
     """The same for single networks, by their cluster-wide identity."""
     failed_links: tuple[NodeId, ...] = ()

@@ -16,9 +16,10 @@ from node.network import netlink
 from node.network.address_leases import AddressLeases
 from node.network.bridge_setup import HeldBridges, has_ipv6
 from node.network.container_lookup_interface import LocalContainers
+from node.network.held_projects import guarded_projects
 from node.network.packet_hold.exempt_names import ExemptNames, ResolveInCluster
 from node.network.packet_hold.plan import Host, Plan, Planner
-from node.network.packet_hold.policy import Holds, guarded_projects
+from node.network.packet_hold.policy import Holds
 from node.network.packet_hold.queues import open_queue
 from node.network.packet_hold.rules import IPV4, IPV6, IpVersion, Rules
 from node.network.packet_hold.tables import BUFFER_BYTES, Table, delete_tables, read_generation, write_tables

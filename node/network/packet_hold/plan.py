@@ -8,7 +8,8 @@ from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
 from node.network.address_leases import Lease
-from node.network.packet_hold.policy import Holds, ResolvedNames, Sender, guarded_projects, project_hold, sender_of
+from node.network.held_projects import guarded_projects, project_hold
+from node.network.packet_hold.policy import Holds, ResolvedNames, Sender, sender_of
 from node.runtime.network_attachment_types import Neighbour
 from orca.model.allocation import Allocation, DesiredStatus
 from orca.model.connectivity import network_id

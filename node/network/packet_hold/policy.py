@@ -2,25 +2,23 @@
 
 from collections.abc import Mapping, Sequence
 from ipaddress import IPv4Network, IPv6Network, ip_network
-from typing import Final, TypeAlias
+from typing import TypeAlias
 
 import msgspec
 from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
+from node.network.held_projects import holds_replies, is_cut_off, project_hold
 from orca.model.failover import WriteHold
 from orca.model.ids import ProjectName, ServiceId
 from orca.model.replication import replicates_itself
 from orca.model.spec import Protocol, ServiceSpec
 from orca.model.unheld_calls import ALL_CALLS, parse_callee
-from orca.model.updates.progress import UpdatePhase
 
 Holds: TypeAlias = tuple[WriteHold, ...]
 """A packet leaves once all of these have confirmed. Without any, it is dropped."""
 ResolvedNames: TypeAlias = Mapping[tuple[ServiceId, str], Sequence[str]]
 """The addresses that a name has for a service."""
-
-_UNDECIDED: Final = frozenset({UpdatePhase.APPLYING, UpdatePhase.UNDOING})
 
 
 class Exemptions(msgspec.Struct, frozen=True, kw_only=True):
@@ -45,24 +43,6 @@ class Sender(msgspec.Struct, frozen=True, kw_only=True):
     exemptions: Exemptions = Exemptions()
 
 
-def is_cut_off(state: ClusterState, project: ProjectName) -> bool:
-    """Return whether `project` must send nothing, because an update may still undo what it writes."""
-    update = state.updates.get(project)
-    return update is not None and update.is_shut and update.phase in _UNDECIDED and not update.allows_outgoing
-
-
-def project_hold(state: ClusterState, project: ProjectName) -> WriteHold | None:
-    """Return the ownership that must confirm the output of `project`; None if that is not held."""
-    group = state.failover.get(project)
-    return None if group is None else group.hold
-
-
-def guarded_projects(state: ClusterState) -> set[ProjectName]:
-    """Return the projects whose packets are held or dropped now."""
-    held = {project for project, group in state.failover.items() if group.hold is not None}
-    return held.union(project for project in state.updates if is_cut_off(state, project))
-
-
 def sender_of(state: ClusterState, spec: ServiceSpec, names: ResolvedNames) -> Sender | None:
     """Return the rule for a replica that starts now; None if all of its packets pass."""
     if is_cut_off(state, spec.project):
@@ -73,11 +53,6 @@ def sender_of(state: ClusterState, spec: ServiceSpec, names: ResolvedNames) -> S
     if hold is None or replicates_itself(spec):
         return None
     return Sender(project=spec.project, holds=(replace(hold, service=spec.id),), exemptions=_exemptions(spec, names))
-
-
-def holds_replies(spec: ServiceSpec) -> bool:
-    """Return whether a service of a project that fails over has not opted out of holding its replies."""
-    return spec.fails_over and spec.ingress.rules.hold != ()
 
 
 def exempt_names(spec: ServiceSpec) -> list[str]:

@@ -25,7 +25,7 @@ async def test_missing_module_is_loaded_or_else_reported(tmp_path, monkeypatch, 
     bridges = Bridges()
     await bridges.prepare({"br-1"}, {"br-1"})
     await bridges.prepare({"br-2"}, {"br-1", "br-2"})
-    assert commands.count("modprobe br_netfilter") == 1
+    assert commands.count("modprobe br_netfilter") == (1 if has_module else 2)  # it may be installed meanwhile
     assert bridges.unfiltered == (set() if has_module else {"br-1", "br-2"})
     assert ("ip link set br-2 type bridge nf_call_iptables 1" in commands) is has_module
     assert [one.read_text() for one in sysctls.glob("*")] == (["0"] * 3 if has_module else [])
