@@ -52,7 +52,11 @@ def sender_of(state: ClusterState, spec: ServiceSpec, names: ResolvedNames) -> S
     hold = project_hold(state, spec.project)
     if hold is None or replicates_itself(spec):
         return None
-    return Sender(project=spec.project, holds=(replace(hold, service=spec.id),), exemptions=_exemptions(spec, names))
+
+    exemptions = _exemptions(spec, names)
+    if exemptions.has_all_calls and exemptions.has_all_replies:
+        return None  # including the packets that are neither, such as those of ICMP
+    return Sender(project=spec.project, holds=(replace(hold, service=spec.id),), exemptions=exemptions)
 
 
 def exempt_names(spec: ServiceSpec) -> list[str]:
