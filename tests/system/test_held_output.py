@@ -86,7 +86,8 @@ def owner(held, control):
 def reader(cluster, owner):
     """A site that logs to its volume. It may use only two hosts, so it has no standby once `owner` is off."""
     _, excluded = cluster.others(owner)
-    project = SmallProject(cluster, "reader", LOGGING_SITE, is_routed=True, constraints=[f"name != {excluded.name}"])
+    constraints = [f"node.hostname != {excluded.name}"]
+    project = SmallProject(cluster, "reader", LOGGING_SITE, is_routed=True, constraints=constraints)
     project.submit(standbys=1, hold_timeout="2s")
     wait_for(lambda: failover_view(project).get("can_fail_over"), "the reader has its standby")
     return project

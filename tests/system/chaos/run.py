@@ -136,9 +136,9 @@ class Run:
         self._job_runs = JobRuns(history)
         self._moves = Moves(history)
         self._uploads = Uploads(cluster, history) if has_failover(commit) else None
-        holds_streams = _has_package(commit, "node/proxy/held_output.py")
-        self._streams = Streams(cluster, history) if only in {PRESS, UPDATES} and holds_streams else None
         holds_packets = _has_package(commit, "node/network/packet_hold")
+        holds_streams = holds_packets or _has_package(commit, "node/proxy/held_output.py")
+        self._streams = Streams(cluster, history) if only in {PRESS, UPDATES} and holds_streams else None
         self._announcements = Announcements(cluster, history, self._wait) if only == PRESS and holds_packets else None
         self._traffic = Traffic(cluster, self._judge)
         self._faults = Faults(cluster, history, self._announce_rollback)

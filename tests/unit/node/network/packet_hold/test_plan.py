@@ -164,3 +164,8 @@ def test_each_opt_out_exempts_only_what_it_names(host, ingress, expected):
     spec = replace(app(), ports=PORTS, ingress=ingress)
     sender = sender_of(host.world.state, spec, {("shop/web", "db.test"): ["192.0.2.7"]})
     assert sender.exemptions == Exemptions(udp_ports=(27, 28), **expected)
+
+
+def test_service_that_exempts_calls_and_replies_has_no_rule(host):
+    spec = replace(app(), ingress=IngressSpec(rules=RouteRules(hold=()), unheld_calls=("*",)))
+    assert sender_of(host.world.state, spec, {}) is None
