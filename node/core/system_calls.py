@@ -102,6 +102,11 @@ def sync_file_system_of(descriptor: int) -> None:
     _checked(_libc.syncfs(descriptor))
 
 
+def current_cpu() -> int:
+    """Return the number of the CPU that runs this thread. Raises OSError."""
+    return _checked(_libc.sched_getcpu())
+
+
 def _checked(result: int) -> int:
     if result < 0:
         number = ctypes.get_errno()

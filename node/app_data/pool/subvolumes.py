@@ -23,6 +23,7 @@ _SEND: Final = 0x40489426
 _SET_RECEIVED_SUBVOL: Final = 0xC0C89425
 _SUBVOL_SETFLAGS: Final = 0x4008941A
 _MAKE_READ_ONLY: Final = 2
+_CHANGES: Final = struct.Struct("=280xQ8x16s32xQ")
 _HANDLE: Final = struct.Struct("=QQI")
 _HANDLE_TYPE: Final = 0x4D
 
@@ -61,11 +62,15 @@ def opened(directory: Path) -> Generator[int, None, None]:
 
 def query(directory: Path, request: int) -> bytearray:
     """Return the result of an ioctl that takes no input."""
-    result_bytes = request >> 16 & 0x3FFF  # an ioctl's number includes the size of its argument
-    result = bytearray(result_bytes)
+    result = bytearray(_result_bytes(request))
     with opened(directory) as descriptor:
         fcntl.ioctl(descriptor, request, result)
     return result
+
+
+def _result_bytes(request: int) -> int:
+    """An ioctl's number includes the size of its argument."""
+    return request >> 16 & 0x3FFF
 
 
 def describe(subvolume: Path) -> Subvolume:
@@ -90,20 +95,23 @@ def has_changed_since(live: Path, live_id: bytes, transaction: int, *, is_exact:
 
     Unless `is_exact`, this misses pages that are still only in memory.
     """
-
-    def has_changed() -> bool:
-        found = describe(live)
-        # After a crash, btrfs replays the writes that were synced since its last transaction, and does not count them
-        # in `changed_in`. They would be neither sent to a standby nor set aside.
-        return found.id != live_id or max(found.changed_in, found.written_in) > transaction
-
-    if has_changed():
-        return True
-    if not is_exact:
-        return False
     with opened(live) as descriptor:
+        if _differs(descriptor, live_id, transaction):
+            return True
+        if not is_exact:
+            return False
         sync_file_system_of(descriptor)
-    return has_changed()
+        return _differs(descriptor, live_id, transaction)
+
+
+def _differs(descriptor: int, live_id: bytes, transaction: int) -> bool:
+    """Every held read waits for this, so it decodes less than `describe` does."""
+    info = bytearray(_result_bytes(_GET_SUBVOL_INFO))
+    fcntl.ioctl(descriptor, _GET_SUBVOL_INFO, info)
+    written_in, own, changed_in = _CHANGES.unpack_from(info)
+    # After a crash, btrfs replays the writes that were synced since its last transaction, and does not count them in
+    # `changed_in`. They would be neither sent to a standby nor set aside.
+    return bool(own != live_id or max(changed_in, written_in) > transaction)
 
 
 def open_inode(descriptor: int, inode: int, created_in: int, flags: int) -> int:

@@ -45,7 +45,8 @@ class ConfirmationQueue:
         if is_bulk:
             self.nursery.start_soon(self._flush_later)
         else:
-            self._reactor.defer(self._flush)
+            # Even a local confirmation costs as much as two requests, so it waits for those that are about to join.
+            self._reactor.defer_until_pause(self._flush)
 
     async def _flush_later(self) -> None:
         await trio.sleep_until(self._asked_at + BULK_INTERVAL_S)

@@ -45,6 +45,7 @@ class Reactor:
         self._handlers: dict[int, Handler] = {}
         self._again: list[Callable[[], None]] = []
         self._deferred: list[Callable[[], None]] | None = None
+        self._for_pause: list[Callable[[], None]] = []
 
     def watch(self, fd: int, handler: Handler) -> None:
         """Call `handler` when `fd` becomes readable or writable, starting with its current state."""
@@ -75,6 +76,13 @@ class Reactor:
         else:
             self._deferred.append(action)
 
+    def defer_until_pause(self, action: Callable[[], None]) -> None:
+        """Like `defer`, but let further batches run first, until no socket has an event or the slice ends."""
+        if self._deferred is None:
+            action()
+        else:
+            self._for_pause.append(action)
+
     async def run(self) -> None:
         """Dispatch until cancelled."""
         while True:
@@ -82,9 +90,7 @@ class Reactor:
                 await trio.lowlevel.checkpoint()
             else:
                 await trio.lowlevel.wait_readable(self._epoll.fileno())
-            self._ends_at = perf_counter() + _SLICE_S
-            while self._run_batch() and self.has_time():
-                pass
+            self._run_slice()
 
     def has_time(self) -> bool:
         """Return whether the current slice has time left; if not, handlers should use `call_again`."""
@@ -98,6 +104,19 @@ class Reactor:
     def close(self) -> None:
         """Close the epoll descriptor."""
         self._epoll.close()
+
+    def _run_slice(self) -> None:
+        self._ends_at = perf_counter() + _SLICE_S
+        while True:
+            while self._run_batch() and self.has_time():
+                pass
+
+            actions = self._for_pause
+            self._for_pause = []
+            for action in actions:
+                self.guarded(action)
+            if not (actions and self.has_time()):
+                return
 
     def _run_batch(self) -> bool:
         self.now = trio.current_time()

@@ -2,9 +2,11 @@
 
 The check takes microseconds while the pool has nothing to write, but on a hung disk it never returns. So it runs in a
 thread. The loop waits for that thread briefly, because being woken through trio's scheduler would take longer than the
-check. A node has one pool, so one thread serves all projects.
+check. For the same reason, the thread uses the CPU that the loop has just left, instead of waking another. A node has
+one pool, so one thread serves all projects.
 """
 
+import contextlib
 import functools
 import math
 import os
@@ -16,6 +18,7 @@ from typing import Final, NamedTuple
 
 from node.app_data.pool import subvolumes
 from node.app_data.replication.permits.permit import Permit
+from node.core.system_calls import current_cpu
 
 WAIT_S: Final = 0.001
 PAUSE_S: Final = 0.02
@@ -33,7 +36,8 @@ class ExactCheck:
     def __init__(self) -> None:
         self._requests: queue.SimpleQueue[Permit] = queue.SimpleQueue()
         self._results: queue.SimpleQueue[_Result] = queue.SimpleQueue()
-        self._is_started = False
+        self._thread_id: int | None = None
+        self._cpu: int | None = None
         self._is_late = False
         """Whether the result of the last check has yet to be taken."""
         self._paused_until = -math.inf
@@ -42,9 +46,13 @@ class ExactCheck:
         """Return whether the live data differs from the permit's; None if that cannot be found out within `WAIT_S`."""
         if self._is_late:
             self._take_result(0.0)  # it says nothing about the writes since its check began
-        if self._is_late or time.monotonic() < self._paused_until or not self._start():
+        if self._is_late or time.monotonic() < self._paused_until:
+            return None
+        thread_id = self._start()
+        if thread_id is None:
             return None
 
+        self._move_to_this_cpu(thread_id)
         self._requests.put(permit)
         return self._take_result(WAIT_S)
 
@@ -58,15 +66,23 @@ class ExactCheck:
         self._paused_until = result.paused_until
         return result.has_changed
 
-    def _start(self) -> bool:
-        """Return whether the thread runs, after starting it if needed."""
-        if not self._is_started:
-            try:
-                threading.Thread(target=self._serve, name="exact check", daemon=True).start()
-            except RuntimeError:  # the host allows no more threads
-                return False
-            self._is_started = True
-        return True
+    def _start(self) -> int | None:
+        """Return the thread's ID, after starting it if needed; None if the host allows no more threads."""
+        if self._thread_id is None:
+            thread = threading.Thread(target=self._serve, name="exact check", daemon=True)
+            with contextlib.suppress(RuntimeError):
+                thread.start()
+            self._thread_id = thread.native_id
+        return self._thread_id
+
+    def _move_to_this_cpu(self, thread_id: int) -> None:
+        try:
+            cpu = current_cpu()
+            if cpu != self._cpu:
+                self._cpu = cpu
+                os.sched_setaffinity(thread_id, {cpu})
+        except OSError:
+            pass  # the check only takes longer
 
     def _serve(self) -> None:
         while True:
