@@ -50,8 +50,8 @@ PARTS = (
     "steady", "more-files", "power-cut",
 )  # fmt: skip
 """`wear` is early, because the deletion of other projects' snapshots would count as its writes."""
-COMPARED = {"writes": WRITE_ROWS, "output": OUTPUT_ROWS}
-"""The rows of the parts that also measure the last release."""
+COMPARED = {"writes": (WRITE_ROWS, 1), "output": (OUTPUT_ROWS, 3)}
+"""The parts that also measure the last release, with their rows and how often each is measured."""
 ROUNDS = 3
 LOAD_S = 8
 IDLE_PROJECTS = 10
@@ -490,10 +490,10 @@ def main(options):
     found = []
     failed = []
     selected = [part for part in PARTS if part in (options.only or PARTS)]
-    for part, rows in COMPARED.items():
+    for part, (rows, turns) in COMPARED.items():
         if part in selected:
             selected.remove(part)
-            if not run_part(part, functools.partial(compare_releases, rows, options), found):
+            if not run_part(part, functools.partial(compare_releases, rows, turns, options), found):
                 failed.append(part)
     if selected:
         failed += run_on_one_cluster(selected, options, found)

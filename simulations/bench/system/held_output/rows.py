@@ -43,12 +43,12 @@ def gets(projects, seconds):
     project = projects.nginx
     owner = project.owner
     let_settle()
-    yield Figure("a GET, nothing written, p50", median_get_ms(project, owner, seconds / 6), "ms", 0.3, Goal.ADDED)
-    yield Figure("the same, sixteen clients", requests_per_s(project, owner, 16, seconds / 3), "/s", 0.7, Goal.RATIO)
+    yield Figure("a GET, nothing written, p50", median_get_ms(project, owner, seconds / 10), "ms", 0.3, Goal.ADDED)
+    yield Figure("the same, sixteen clients", requests_per_s(project, owner, 16, seconds / 6), "/s", 0.7, Goal.RATIO)
 
     other = project.cluster.others(owner)[0]
-    yield Figure("a GET through another node, p50", median_get_ms(project, other, seconds / 10), "ms")
-    yield Figure("the same, sixteen clients there", requests_per_s(project, other, 16, seconds / 10), "/s")
+    yield Figure("a GET through another node, p50", median_get_ms(project, other, seconds / 15), "ms")
+    yield Figure("the same, sixteen clients there", requests_per_s(project, other, 16, seconds / 15), "/s")
 
 
 def docker_exec(cluster, service, *command):
@@ -70,8 +70,8 @@ def outgoing_call(projects, seconds):
     project = projects.small
     let_settle()
     with servers.https_server(project.cluster) as (port, authority):
-        new_s = caller_s(project, "call", port, seconds / 6, authority)
-        kept_s = caller_s(project, "call-again", port, seconds / 10, authority)
+        new_s = caller_s(project, "call", port, seconds / 10, authority)
+        kept_s = caller_s(project, "call-again", port, seconds / 15, authority)
     yield Figure("an outgoing HTTPS call with its handshakes, nothing written, p50", 1000 * new_s, "ms", 1, Goal.ADDED)
     yield Figure("the same on an open connection", 1000 * kept_s, "ms", 1, Goal.ADDED)
 
@@ -90,7 +90,7 @@ def outgoing_upload(projects, _seconds):
 
 def logged_requests(projects, seconds):
     project = projects.small
-    duration_s = seconds * 2 / 3
+    duration_s = seconds / 3
     subprocess.run(["sync"], check=True)
     let_settle()
 
@@ -120,7 +120,7 @@ def wordpress(projects, seconds):
     requests_per_s(site, owner, PAGE_CLIENTS, 2)  # PHP compiles the site, and WordPress runs its first jobs
     let_settle()
     with inserting_rows(site):
-        rate = requests_per_s(site, owner, PAGE_CLIENTS, seconds * 2 / 3)
+        rate = requests_per_s(site, owner, PAGE_CLIENTS, seconds / 3)
     yield Figure("WordPress page views beside ten writes a second", rate, "/s", 0.85, Goal.RATIO)
 
 

@@ -1,7 +1,12 @@
-"""Measure rows on this checkout and on the last release, and compare the two."""
+"""Measure rows on this checkout and on the last release, and compare the two.
 
+Both clusters run at once and take turns, because a machine's speed drifts from one minute to the next.
+"""
+
+import contextlib
 import enum
 import operator
+import statistics
 import time
 import traceback
 from typing import NamedTuple
@@ -11,6 +16,8 @@ from simulations.bench.system.held_writes.projects import Projects
 from tests.support.hosts.cluster import running_cluster
 from tests.support.hosts.engines import current_docker
 from tests.support.hosts.releases import LAST_RELEASE, export_commit, working_tree
+
+CHECKOUT = "this checkout"
 
 
 class Goal(enum.Enum):
@@ -48,40 +55,50 @@ class Figure(NamedTuple):
         )
 
 
-def measure_release(name, release, rows, options):
-    """Return the figures of `rows` on a new cluster, and the rows that have failed."""
-    figures = []
-    failed = []
+@contextlib.contextmanager
+def projects_of(release, options):
+    """Yield the projects of a new cluster."""
     configure = operator.methodcaller("use_transport", options.transport)
     settings = {"has_registry": True, "is_on_disk": not options.in_memory, "has_workstation": False}
     with running_cluster([current_docker()] * 3, release=release, configure=configure, **settings) as cluster:
-        projects = Projects(cluster, is_database_full=options.full_database)
-        for row, measure in rows.items():
-            began_at = time.monotonic()
-            try:
-                for figure in measure(projects, options.seconds):
-                    print_progress(f"{name}: {figure.what}: {figure.result:.4g} {figure.unit}")
-                    figures.append(figure)
-            except (AssertionError, OSError):  # the other rows can still use the cluster
-                traceback.print_exc()
-                failed.append(f"{row} on {name}")
-            print_progress(f"{name}: {row} took {time.monotonic() - began_at:.0f} s")
-    return figures, failed
+        yield Projects(cluster, is_database_full=options.full_database)
 
 
-def compare_releases(rows, options):
+def measure_row(measure, clusters, seconds, turns):
+    """Yield the checkout's figures of one row beside the last release's, each as the median of its turns."""
+    figures = {}
+    results = {name: {} for name in clusters}
+    for _ in range(turns):
+        for name, projects in clusters.items():
+            for figure in measure(projects, seconds):
+                print_progress(f"{name}: {figure.what}: {figure.result:.4g} {figure.unit}")
+                figures[figure.what] = figure
+                results[name].setdefault(figure.what, []).append(figure.result)
+
+    for what, own in results[CHECKOUT].items():
+        released = results.get(LAST_RELEASE, {}).get(what)
+        baseline = None if released is None else statistics.median(released)
+        yield figures[what]._replace(result=statistics.median(own)).beside(baseline)
+
+
+def compare_releases(rows, turns, options):
     """Yield the checkout's figures for the selected `rows`, with the last release's as their baseline."""
     selected = {row: measure for row, measure in rows.items() if not options.row or row in options.row}
     if not selected:
         return
 
-    figures, failed = measure_release("this checkout", working_tree(), selected, options)
-    baselines = {}
-    if not options.no_baseline:
-        released, failed_in_release = measure_release(LAST_RELEASE, export_commit(LAST_RELEASE), selected, options)
-        baselines = {figure.what: figure.result for figure in released}
-        failed += failed_in_release
+    failed = []
+    with contextlib.ExitStack() as stack:
+        clusters = {CHECKOUT: stack.enter_context(projects_of(working_tree(), options))}
+        if not options.no_baseline:
+            clusters[LAST_RELEASE] = stack.enter_context(projects_of(export_commit(LAST_RELEASE), options))
 
-    for figure in figures:
-        yield figure.beside(baselines.get(figure.what))
+        for row, measure in selected.items():
+            began_at = time.monotonic()
+            try:
+                yield from measure_row(measure, clusters, options.seconds, turns)
+            except (AssertionError, OSError):  # the other rows can still use the clusters
+                traceback.print_exc()
+                failed.append(row)
+            print_progress(f"{row} took {time.monotonic() - began_at:.0f} s")
     assert not failed, f"these rows failed: {', '.join(failed)}"
