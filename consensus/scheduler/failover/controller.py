@@ -84,7 +84,7 @@ def plan_failover(situation: SchedulingContext, ids: IdSource, only: Collection[
             wakes += [at_ms for _, at_ms in rebuild_times(situation, before, evidence.reports)]
         if after != before:
             groups[name] = after
-            stops += [] if after is None else _stops(situation, project, before, after)
+            stops += [] if after is None else _stops(situation, before, after)
             forgets += [] if after is None or before is None else _forgets(situation, before, after)
     command = CommitPlan(
         base=state.revision,
@@ -287,28 +287,28 @@ def _begin_change(
     return group.revised(change=change, wasm_volumes=wasm_volumes)
 
 
-def _stops(
-    situation: SchedulingContext, project: FailoverProject, before: FailoverGroup | None, after: FailoverGroup
-) -> Iterator[AllocationId]:
-    state = situation.state
+def _stops(situation: SchedulingContext, before: FailoverGroup | None, after: FailoverGroup) -> Iterator[AllocationId]:
     closing = after.closed_ids - (frozenset() if before is None else before.closed_ids)
-    doomed = list(_unfinished(situation, after.owner, closing))
+    for replica in _unfinished(situation, after.owner, closing):
+        if not situation.state.spec_of(replica).is_job:
+            yield replica.id
     if before is not None and before.epoch != after.epoch and not before.is_switching_over:
-        doomed += _outdated_replicas(situation, project, before, after)
-    yield from (one.id for one in doomed if not state.spec_of(one).is_job)
+        yield from (replica.id for replica in _outdated_replicas(situation, before, after))
 
 
 def _outdated_replicas(
-    situation: SchedulingContext, project: FailoverProject, before: FailoverGroup, after: FailoverGroup
+    situation: SchedulingContext, before: FailoverGroup, after: FailoverGroup
 ) -> Iterator[Allocation]:
     """Yield the replicas that may know of writes that a new ownership lacks, and so must not announce anything.
 
-    They may also have connections to the former owner, and nothing that they write there must be confirmed.
+    They may also have connections to the former owner, and nothing that they write there must be confirmed. A job is
+    no different, and runs again.
     """
     if not (before.holds_responses and before.mount):
         return
-    for spec in project.specs:
-        replicas = () if replicates_itself(spec) else situation.state.allocations_of(spec.id)
+    state = situation.state
+    for record in sorted(state.service_table.of_projects(after.project), key=lambda record: record.id):
+        replicas = () if replicates_itself(record.spec) else state.allocations_of(record.id)
         for replica in replicas:
             has_booted = replica.node == before.owner == after.owner
             if _is_unfinished(situation, replica) and not has_booted:

@@ -93,6 +93,7 @@ def logged_requests(projects, seconds):
     duration_s = seconds / 3
     subprocess.run(["sync"], check=True)
     let_settle()
+    clients.request_times_s(project, "POST", 1, 0.1)  # after a quiet time, an unsynced write is noticed late
 
     _, written_before = pool_usage(project.owner)
     began_at = time.monotonic()

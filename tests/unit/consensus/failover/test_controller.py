@@ -1,9 +1,12 @@
 """What the scheduler does with a group, beyond the rules of its ownership."""
 
 import pytest
+from msgspec.structs import replace
 
 from consensus.state.commands.failover import SwitchProject
+from orca.model.allocation import DesiredStatus
 from orca.model.failover import CopyFault
+from orca.model.job_derivation import one_off_of
 from orca.model.spec import ServiceMode
 from tests.support.consensus.scheduler.failover_world import FailoverWorld, app
 
@@ -42,3 +45,18 @@ def test_replicas_that_may_know_of_lost_writes_are_replaced(event):
 
     assert world.group.epoch > former.epoch
     assert elsewhere & world.state.allocations.keys() == (elsewhere if event == "switchover" else set())
+
+
+def test_running_job_is_replaced_in_a_takeover_wherever_it_runs():
+    """It could otherwise announce what it has read from the former owner."""
+    job = replace(one_off_of(app("worker", volume=""), "worker", "123456"), replicas=3)
+    world = FailoverWorld.running(app(), job)
+    before = world.state.allocations_of(job.id)
+    assert len({placed.node for placed in before}) == 3
+
+    world.lose(world.state.nodes[world.group.owner].name)
+    world.run(30)
+
+    after = {placed.id for placed in world.state.allocations_of(job.id) if placed.desired is DesiredStatus.RUNNING}
+    assert len(after) == 3
+    assert after.isdisjoint(placed.id for placed in before)
