@@ -1,12 +1,12 @@
 """Find Docker's rules in the output of `iptables-save`, and plan how to put them back. No I/O.
 
 Docker writes its rules only when it starts or something changes, and their layout differs between its releases. Copying
-them is therefore more exact than deriving them. The administrator's own rules, including those in `DOCKER-USER`, are
-left to the administrator.
+them is therefore more exact than deriving them. Docker's rules lead clients past the host's `INPUT`, so they must
+never return without the restrictions in `DOCKER-USER`. The administrator's other rules are left alone.
 """
 
 import re
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from node.runtime.network_attachment_types import PublishedPort
@@ -38,24 +38,34 @@ class Rule(NamedTuple):
 
 
 class EngineRules(NamedTuple):
-    """Docker's chains, as (table, name), and its rules in order."""
+    """Docker's chains, as (table, name), and its rules in order. `filters` has all other added chains of that table."""
 
     chains: tuple[tuple[str, str], ...] = ()
     rules: tuple[Rule, ...] = ()
+    filters: Mapping[str, Sequence[Rule]] = {}
 
 
 def read_engine_rules(listing: str) -> EngineRules:
     """Return Docker's part of the output of `iptables-save`."""
     chains: list[tuple[str, str]] = []
     rules: list[Rule] = []
+    filters: dict[str, list[Rule]] = {}
     table = ""
     for line in listing.splitlines():
         if line.startswith("*"):
             table = line[1:]
-        elif line.startswith(":DOCKER"):
-            chains.append((table, line[1:].split()[0]))
+        elif found := re.match(r":(\S+) - ", line):
+            name = found[1]
+            if name.startswith("DOCKER"):
+                chains.append((table, name))
+            if table == "filter" and (name == _USER_CHAIN or not name.startswith("DOCKER")):
+                filters[name] = []
         elif found := re.fullmatch(r"-A (\S+) (.+)", line):
-            rules.append(Rule(table, found[1], found[2]))
+            rule = Rule(table, found[1], found[2])
+            rules.append(rule)
+            if table == "filter" and rule.chain in filters:
+                filters[rule.chain].append(rule)
+
     own_chains = {chain for chain in chains if chain[1] != _USER_CHAIN}
     bridges = {name for rule in rules if (rule.table, rule.chain) in own_chains for name in rule.interfaces}
     has_forward_chain = ("filter", "DOCKER-FORWARD") in own_chains  # since Docker 28, FORWARD has only its jumps
@@ -70,7 +80,7 @@ def read_engine_rules(listing: str) -> EngineRules:
         names_bridge = any(name in bridges or _DEFAULT_BRIDGE.fullmatch(name) for name in rule.interfaces)
         return names_bridge and not (rule.chain == "FORWARD" and has_forward_chain)
 
-    return EngineRules(tuple(chains), tuple(filter(is_engines, rules)))
+    return EngineRules(tuple(chains), tuple(filter(is_engines, rules)), filters)
 
 
 def on_interfaces(saved: EngineRules, interfaces: Collection[str]) -> EngineRules:
@@ -99,13 +109,31 @@ def restore_input(saved: EngineRules, current: EngineRules, published: Collectio
     """
     wanted = [rule for rule in saved.rules if _is_current(rule, published)]
     lines: list[str] = []
-    for table in dict.fromkeys(rule.table for rule in wanted):
+    # Each table is a transaction of its own. If the restrictions fail, no port must have been opened.
+    for table in sorted({rule.table for rule in wanted}, key=lambda table: (table != "filter", table)):
         lines.append(f"*{table}")
         lines += [f"-N {chain[1]}" for chain in saved.chains if chain[0] == table and chain not in current.chains]
+        if table == "filter":
+            lines += _restriction_commands(saved, current)
         for chain in dict.fromkeys(rule.chain for rule in wanted if rule.table == table):
             lines += _chain_commands([rule for rule in wanted if rule[:2] == (table, chain)], set(current.rules))
         lines.append("COMMIT")
     return "".join(f"{line}\n" for line in lines)
+
+
+def _restriction_commands(saved: EngineRules, current: EngineRules) -> Iterator[str]:
+    """Refill `DOCKER-USER` and the chains that it leads to. One that the reload has given rules keeps those."""
+    lost = []
+    pending = [_USER_CHAIN]
+    while pending:
+        chain = pending.pop()
+        if chain in saved.filters and chain not in lost and not current.filters.get(chain):
+            lost.append(chain)
+            pending += (rule.option("-j") or rule.option("-g") for rule in saved.filters[chain])
+
+    yield from (f"-N {chain}" for chain in lost if chain != _USER_CHAIN and chain not in current.filters)
+    for chain in lost:
+        yield from (f"-A {chain} {rule.text}" for rule in saved.filters[chain])
 
 
 def _chain_commands(rules: list[Rule], present: set[Rule]) -> Iterator[str]:

@@ -143,6 +143,8 @@ def test_rules_return_after_a_firewall_reload(host, client):
     def engine_rules():
         return sorted(read_engine_rules(host.network.run("iptables-save")).rules)
 
+    restriction = ("DOCKER-USER", "-s", "192.0.2.1", "-j", "DROP")
+    host.network.run("iptables", "-I", *restriction)
     host.deploy(echo("db"))
     address = client.resolve("db")
     containers, before = host.container_ids(), engine_rules()
@@ -156,6 +158,7 @@ def test_rules_return_after_a_firewall_reload(host, client):
 
     until(is_reached, "the service is reachable again", 2 * PATIENCE_S)  # one attempt may take 30 s
     until(lambda: engine_rules() == before, "Docker's rules are back")
+    host.network.run("iptables", "-D", *restriction)  # which fails unless it is back too
     assert host.container_ids() == containers
     host.docker("network", "rm", host.docker("network", "create", "after-reload").strip())
 

@@ -1,4 +1,4 @@
-"""Docker's rules are restored after a reload of the firewall, and nothing else is."""
+"""Docker's rules are restored after a reload of the firewall, with the restrictions of its ports and nothing else."""
 
 import pytest
 import trio
@@ -44,6 +44,7 @@ def test_only_the_engines_rules_are_restored_and_in_their_order():
         "*filter",
         "-N DOCKER",
         "-N DOCKER-USER",
+        "-A DOCKER-USER -s 192.0.2.1/32 -j DROP",
         "-I FORWARD 1 -j DOCKER-USER",
         f"-I FORWARD 2 -i {BRIDGE} ! -o {BRIDGE} -j ACCEPT",
         f"-A DOCKER -d 10.48.1.2/32 ! -i {BRIDGE} -o {BRIDGE} -p tcp -m tcp --dport 80 -j ACCEPT",
@@ -56,6 +57,34 @@ def test_only_the_engines_rules_are_restored_and_in_their_order():
         f"-A DOCKER ! -i {BRIDGE} -p tcp -m tcp --dport 8080 -j DNAT --to-destination 10.48.1.2:80",
         "COMMIT",
     ]
+
+
+BANS = """\
+*filter
+:DOCKER-USER - [0:0]
+:bans - [0:0]
+:unrelated - [0:0]
+-A FORWARD -j DOCKER-USER
+-A DOCKER-USER -j bans
+-A bans -s 192.0.2.9/32 -j DROP
+-A unrelated -j ACCEPT
+COMMIT
+"""
+JUMP, BAN = "-A DOCKER-USER -j bans", "-A bans -s 192.0.2.9/32 -j DROP"
+
+
+@pytest.mark.parametrize(
+    ("reloaded", "restored"),
+    [
+        ("", ["-N DOCKER-USER", "-N bans", JUMP, BAN]),
+        (":DOCKER-USER - [0:0]\n:bans - [0:0]", [JUMP, BAN]),
+        (":bans - [0:0]\n-A bans -j DROP", ["-N DOCKER-USER", JUMP]),
+        (":DOCKER-USER - [0:0]\n-A DOCKER-USER -j DROP", []),
+    ],
+)
+def test_restrictions_return_with_their_chains_unless_the_reload_has_replaced_them(reloaded, restored):
+    commands = restore_input(read_engine_rules(BANS), read_engine_rules(f"*filter\n{reloaded}"), [])
+    assert commands.splitlines() == ["*filter", *restored, "-I FORWARD 1 -j DOCKER-USER", "COMMIT"]
 
 
 def test_port_of_a_container_that_has_gone_is_not_sent_to_the_next_owner_of_its_address():
