@@ -11,6 +11,7 @@ from functools import lru_cache
 from typing import Final
 from urllib.parse import quote, unquote
 
+from node.core.escaped_text import find_through_escapes, merged_spans, unescaped_runs
 from orca.errors import InvalidSpecError, Problem
 from orca.model.credential_rules import ARGUMENT_SEPARATOR, Span, embedded_credentials, is_credential
 from orca.model.ids import display_name
@@ -58,6 +59,7 @@ class KnownValues:
         self.values: Final = frozenset(
             value for value in spellings if len(value) >= _SEARCHED_LENGTH_MIN and _REFERENCE_FILLER not in value
         )
+        self._runs = unescaped_runs(self.values)
 
     def spans(self, text: str) -> Iterator[Span]:
         """Find the values in `text`."""
@@ -70,14 +72,15 @@ class KnownValues:
     def mask_text(self, text: str) -> str:
         """Mask the values, and any ciphertext, in a message or a log line."""
         text = CIPHERTEXT.sub(MASK, text)
-        if not any(map(text.__contains__, self.values)):
+        if not any(map(text.__contains__, self._runs)):
             return text
-        return _substitute(text, _merged(self.spans(_blank(_HIDDEN, _HIDDEN_FILLER, text))), lambda _: MASK)
+        spans = find_through_escapes(_blank(_HIDDEN, _HIDDEN_FILLER, text), self.spans)
+        return _substitute(text, merged_spans(spans), lambda _: MASK)
 
     def replace_in(self, field: TextField, replacement: Callable[[str], str]) -> tuple[str, ...]:
         """Return the texts of `field` with a replacement for each credential that is still in plain text."""
         joined, recognized = _scan(field.name, field.texts)
-        merged = _merged((*recognized, *self.spans(joined)))
+        merged = merged_spans((*recognized, *self.spans(joined)))
         pending = [found.span() for start, end in merged for found in _VISIBLE.finditer(joined, start, end)][::-1]
         texts, offset = [], 0
         for text in field.texts:
@@ -170,16 +173,6 @@ def _spellings(value: str) -> tuple[str, ...]:
     lines = (line for line in value.splitlines() if len(line) >= 2 * _UNAMBIGUOUS_LENGTH_MIN)
     escaped = quote(value, safe="", errors="replace"), json.dumps(value)[1:-1], repr(value)[1:-1]
     return value, unquote(value), *escaped, *(line for line in lines if not line.startswith("-----"))
-
-
-def _merged(spans: Iterable[Span]) -> list[Span]:
-    merged: list[Span] = []
-    for start, end in sorted(spans):
-        if merged and start <= merged[-1][1]:
-            merged[-1] = merged[-1][0], max(end, merged[-1][1])
-        else:
-            merged.append((start, end))
-    return merged
 
 
 def _substitute(text: str, spans: Iterable[Span], replacement: Callable[[str], str]) -> str:

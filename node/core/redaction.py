@@ -2,8 +2,12 @@
 
 import re
 import unicodedata
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import lru_cache
 from typing import Final, TypeAlias
+
+from node.core.escaped_text import decoded_forms, find_through_escapes, merged_spans, unescaped_runs
+from orca.model.credential_rules import Span
 
 QUOTE_CHARACTERS_MAX: Final = 240
 READ_CHARACTERS_MAX: Final = 4_000
@@ -48,14 +52,41 @@ def quotable(text: str) -> str:
 
 
 def without_secrets(text: str, secrets: Sequence[str]) -> str:
-    """Redact `secrets` from `text`, including a secret that is cut off by truncation."""
-    parts = {part for one in secrets for part in (one.strip(), *one.split()) if len(part) >= SECRET_CHARACTERS_MIN}
-    for part in sorted(parts, key=lambda one: (-len(one), one)):
-        text = text.replace(part, REDACTED)
-        if text.endswith(_CUT):
-            cut = next((n for n in range(len(part) - 1, 3, -1) if text[:-1].endswith(part[:n])), 0)
-            text = text[: len(text) - 1 - cut] + REDACTED + _CUT if cut else text
-    return text
+    """Redact `secrets` from `text`, including one that is escaped, or cut off by truncation."""
+    parts, runs = _parts_of(tuple(secrets))
+    if not (text.endswith(_CUT) or any(map(text.__contains__, runs))):
+        return text
+
+    def find(searched: str) -> Iterator[Span]:
+        for part in filter(searched.__contains__, parts):
+            yield from (found.span() for found in re.finditer(re.escape(part), searched))
+        if searched.endswith(_CUT):
+            yield from _cut_parts(searched.removesuffix(_CUT), parts)
+
+    pieces = []
+    position = 0
+    for start, end in merged_spans(find_through_escapes(text, find)):
+        pieces += (text[position:start], REDACTED)
+        position = end
+    return "".join((*pieces, text[position:]))
+
+
+@lru_cache
+def _parts_of(secrets: tuple[str, ...]) -> tuple[frozenset[str], frozenset[str]]:
+    """Return the texts to search for, which are each secret and its words, and their `unescaped_runs`."""
+    forms = {form for secret in secrets for form in decoded_forms(secret)}
+    parts = {part for form in forms for part in (form.strip(), *form.split())}
+    searched = frozenset(part for part in parts if len(part) >= SECRET_CHARACTERS_MIN)
+    return searched, unescaped_runs(searched)
+
+
+def _cut_parts(text: str, parts: Iterable[str]) -> Iterator[Span]:
+    """Yield the end of `text` for each of the `parts` that begins there."""
+    for part in parts:
+        lengths = range(min(len(part) - 1, len(text)), SECRET_CHARACTERS_MIN - 1, -1)
+        length = next((length for length in lengths if text.endswith(part[:length])), 0)
+        if length:
+            yield len(text) - length, len(text)
 
 
 def quotable_actor(actor: str) -> str:
