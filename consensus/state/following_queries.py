@@ -7,6 +7,7 @@ from consensus.state.releases import services_of
 from consensus.state.schema_gates import SchemaGate
 from consensus.state.sso_users import token_of
 from consensus.state.traffic_claims import granted_projects
+from consensus.state.webhook_access import has_lost_access
 from orca.model.ids import ProjectName, ServiceId, WebhookId
 from orca.model.image_pin import image_of, pin_of
 from orca.model.image_reference import parse_reference
@@ -71,7 +72,7 @@ def updater_limit(state: ClusterState, project: ProjectName, now_ms: WallMs) -> 
 
     kind, _, name = followed.actor.partition(":")
     webhook = state.webhooks.get(WebhookId(name)) if kind == "webhook" else None
-    if webhook is not None and webhook.is_disabled:
+    if webhook is not None and has_lost_access(state, webhook, now_ms):
         return None
 
     limit = granted_projects(state, followed.actor)

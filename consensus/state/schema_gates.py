@@ -56,4 +56,5 @@ class SchemaGate:
     HISTORY_AFTER_DEPLOYS: Final = 8  # snapshots outlast a deploy that ends or shortens the history
     SENT_FILES: Final = 8  # every node updates the tracked files that a revision names
     BACKSTOP: Final = 8  # a host gets rules that outlast its daemon, and that 0.6.0 would never remove
+    WEBHOOK_EXPIRY: Final = 8  # a webhook ends when its token expires
     PATCHES: Final = 8  # standbys apply patches, and every leader counts them in an election

@@ -20,6 +20,7 @@ from consensus.state.records import WebhookRecord
 from consensus.state.schema_gates import SchemaGate
 from consensus.state.sso_access import may_deploy
 from consensus.state.sso_users import owner_for
+from consensus.state.webhook_access import has_lost_access
 from orca.model.ids import StateRevision
 
 WEBHOOKS_MAX: Final = 1_000
@@ -44,7 +45,7 @@ def apply_webhook(state: ClusterState, at: StateRevision, command: WebhookComman
 
 
 def disable_webhooks(state: ClusterState, token_name: str) -> None:
-    """Disable the webhooks of a revoked token. The name is all that webhooks of every release record about it."""
+    """Disable the webhooks of a token that is gone. The name is all that webhooks of every release record about it."""
     if state.schema < SchemaGate.WEBHOOK_REVOCATION:
         return
     for hook in [one for one in state.webhooks.values() if one.created_by == f"token:{token_name}"]:
@@ -136,7 +137,7 @@ def _enable(state: ClusterState, command: EnableWebhook) -> None:
         check_text("a project", project)
     if _is_by_revoked_token(state, command):
         raise CommandRejected("forbidden", f"{command.actor} was revoked")
-    if not hook.is_disabled:
+    if not has_lost_access(state, hook, command.at_ms):
         raise CommandRejected("conflict", f"webhook {hook.id} is already enabled")
 
     state.webhooks[hook.id] = msgspec.structs.replace(

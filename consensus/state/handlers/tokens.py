@@ -131,6 +131,11 @@ def _create_api_token(state: ClusterState, command: CreateApiToken) -> None:
         )
     created = [token for token in kept.values() if not token.user]  # sessions have their own limit
     check_capacity("API tokens", len(created), TOKENS_MAX, "revoke some")
+
+    # A new token may get the name of a forgotten one, and must not revive its webhooks.
+    if state.schema >= SchemaGate.WEBHOOK_EXPIRY:
+        disable_webhooks(state, command.name)
+
     kept[command.token] = ApiTokenRecord(
         id=command.token,
         name=command.name,

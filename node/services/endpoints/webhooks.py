@@ -15,7 +15,7 @@ from node.cluster.secrets import SecretControl
 from node.core.egress import ALLOW_HINT, Egress
 from node.core.proposer import Proposer
 from node.core.state_freshness import StateReader
-from node.services.git.webhook_management import WebhookService, check_enabled
+from node.services.git.webhook_management import WebhookService
 from node.services.git.webhook_policy import Trigger
 from orca.errors import (
     ForbiddenError,
@@ -91,7 +91,7 @@ class WebhookEndpoints:
     )
     async def run_webhook(self, call: Call[ConsentQuery, NoBody]) -> WebhooksReply:
         webhook = self._name(call)
-        check_enabled(self.webhooks.find(webhook, call.caller.can_access))
+        self.webhooks.check_enabled(self.webhooks.find(webhook, call.caller.can_access))
         self.check_branch(webhook, Trigger.RUN_WITH_CONSENT if call.query.accepts_harm else Trigger.RUN)
         reply = self.webhooks.list()
         return msgspec.structs.replace(reply, webhooks=tuple(one for one in reply.webhooks if one.id == webhook))

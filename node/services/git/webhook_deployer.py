@@ -154,7 +154,7 @@ class WebhookDeployer:
         current = self.current(hook)
         if current is None:
             raise ForbiddenError(f"webhook {hook.id} was removed")
-        check_enabled(current)
+        check_enabled(self.proposer, current)
 
     async def _source(self, hook: WebhookRecord) -> RemoteCheckout:
         try:

@@ -13,7 +13,7 @@ import trio
 from consensus.state.records import WebhookRecord
 from node.core.wakeup import Wakeup
 from node.services.git.webhook_deployer import WebhookDeployer
-from node.services.git.webhook_management import check_enabled
+from node.services.git.webhook_management import check_enabled, is_disabled
 from node.services.git.webhook_payloads import WebhookBody, changed_branch
 from node.services.git.webhook_policy import RETRIES, Trigger, has_news
 from orca.errors import MethodNotAllowedError, NotFoundError, UnauthorizedError
@@ -92,7 +92,7 @@ class WebhookListener:
         if not first.poll_s:  # only a failure has started this, and may have happened just now
             await trio.sleep(RETRIES.first_s)
         while is_poller() and (hook := self._deployer.current(first)) is not None and (hook.poll_s or hook.fetch_error):
-            if not hook.is_disabled and hook.id not in self._running:
+            if not is_disabled(self._proposer, hook) and hook.id not in self._running:
                 async with self._polls:
                     head = await self._deployer.head(hook)
                 if head != seen or not hook.fetch_error:  # another head may be the fix, or the end of an outage
@@ -122,7 +122,7 @@ class WebhookListener:
                 "invalid signature: expected an HMAC-SHA256 of the body or GitLab's token, using the webhook's secret",
                 hint=_SIGNING_HINT if "webhook-signature" in fields else "",
             )
-        check_enabled(hook)
+        check_enabled(self._proposer, hook)
         branch = changed_branch(fields, body.kept)
         if branch is None or branch not in {"", hook.branch}:
             return Response(body=f"nothing to do: only pushes to {hook.branch} are deployed\n".encode())
@@ -138,7 +138,7 @@ class WebhookListener:
                 async with self._updates if hook is not None and hook.rehearse else self._deploys:
                     hook = self._proposer.state.webhooks.get(webhook)
                     trigger = self._triggers.pop(webhook, Trigger.CHECK)
-                    if hook is not None and not hook.is_disabled:
+                    if hook is not None and not is_disabled(self._proposer, hook):
                         await self._deployer.deploy(hook, trigger)
                 if webhook not in self._again:
                     return

@@ -9,6 +9,7 @@ from consensus.state.commands import CreateWebhook, RemoveWebhook
 from consensus.state.commands.credentials import EnableWebhook
 from consensus.state.own_secrets import is_own_name, own_secret_message, stored_id
 from consensus.state.records import WebhookRecord
+from consensus.state.webhook_access import has_lost_access
 from node.core.proposer import Proposer
 from node.core.state_freshness import StateReader
 from node.services.git.fetch_and_deploy import check_source
@@ -164,20 +165,30 @@ class WebhookService:
         await self._proposer.commit(command)
         return self._reply(*(() if known is None else (known,)))
 
+    def check_enabled(self, webhook: WebhookRecord) -> None:
+        """Raise ForbiddenError for a disabled webhook."""
+        check_enabled(self._proposer, webhook)
+
     def _reply(self, *webhooks: WebhookRecord) -> WebhooksReply:
-        return WebhooksReply(observation=self._reader.observation(), webhooks=tuple(map(_view, webhooks)))
+        views = tuple(_view(hook, is_disabled=is_disabled(self._proposer, hook)) for hook in webhooks)
+        return WebhooksReply(observation=self._reader.observation(), webhooks=views)
 
 
-def check_enabled(webhook: WebhookRecord) -> None:
+def is_disabled(proposer: Proposer, webhook: WebhookRecord) -> bool:
+    """Return whether a webhook may not deploy now."""
+    return has_lost_access(proposer.state, webhook, proposer.clock.wall())
+
+
+def check_enabled(proposer: Proposer, webhook: WebhookRecord) -> None:
     """Raise ForbiddenError for a disabled webhook."""
-    if webhook.is_disabled:
+    if is_disabled(proposer, webhook):
         raise ForbiddenError(
-            f"webhook {webhook.id} is disabled because the API token or user that created it was revoked",
+            f"webhook {webhook.id} is disabled because the token or user that created it was revoked or has expired",
             hint=f"run `orca webhook enable {webhook.id}`",
         )
 
 
-def _view(webhook: WebhookRecord) -> WebhookView:
+def _view(webhook: WebhookRecord, *, is_disabled: bool) -> WebhookView:
     return WebhookView(
         id=webhook.id,
         project=webhook.project,
@@ -190,7 +201,7 @@ def _view(webhook: WebhookRecord) -> WebhookView:
         prune=webhook.prune,
         rehearse=webhook.rehearse,
         commit=webhook.commit,
-        is_disabled=webhook.is_disabled,
+        is_disabled=is_disabled,
         directory=webhook.directory,
         poll_s=webhook.poll_s,
         head=webhook.head,

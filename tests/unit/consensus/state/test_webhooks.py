@@ -16,6 +16,8 @@ from consensus.state.commands import (
     RevokeApiToken,
     SettleWebhook,
 )
+from consensus.state.commands.credentials import EnableWebhook
+from consensus.state.webhook_access import has_lost_access
 from orca.model.ids import NodeId, ProjectName, SecretId, WebhookId
 from orca.model.roles_and_ca_states import ApiRole
 from tests.support.consensus.desired_state import Cluster
@@ -97,3 +99,25 @@ def test_revoking_a_token_disables_only_its_webhooks_and_only_from_schema_2(sche
     assert [one.is_disabled for one in cluster.state.webhooks.values()] == [schema == 2, False]
     if schema == 2:
         refused(cluster, "forbidden", CreateWebhook, **{**FIELDS, "webhook": "h3"}, actor="token:ci")
+
+
+def test_webhook_ends_when_its_token_expires_and_no_namesake_revives_it():
+    cluster = with_secrets()
+    token = {"name": "ci", "secret_hash": bytes(32), "role": ApiRole.DEPLOYER}
+    expires_at_ms = cluster.at_ms + 60_000
+    done(cluster, CreateApiToken, token="t1", expires_at_ms=expires_at_ms, **token)
+    done(cluster, CreateWebhook, **FIELDS, actor="token:ci")
+
+    def has_ended():
+        return has_lost_access(cluster.state, cluster.state.webhooks[HOOK], cluster.at_ms)
+
+    assert not has_ended()
+    refused(cluster, "conflict", EnableWebhook, webhook=HOOK)
+    cluster.at_ms = expires_at_ms
+    assert has_ended()
+
+    cluster.at_ms += 8 * 86_400_000
+    done(cluster, CreateApiToken, token="t2", **token)
+    assert has_ended()
+    done(cluster, EnableWebhook, webhook=HOOK, actor="token:ci")
+    assert not has_ended()
