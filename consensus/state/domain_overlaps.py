@@ -1,57 +1,41 @@
 """Find the domains on which projects overlap although no admin has shared them."""
 
 from collections.abc import Collection, Iterator, Sequence
-from itertools import islice
+from itertools import combinations, islice
 from typing import Final, NamedTuple
 
 from consensus.state.cluster import ClusterState
 from consensus.state.traffic_claims import DomainIndex, is_shared
-from orca.model.domains import ANY_DOMAIN, covering, pattern_of
+from orca.model.domains import ANY_DOMAIN
 from orca.model.ids import ProjectName
-from orca.model.spec import RouteSpec, ServiceSpec
+from orca.model.spec import ServiceSpec
 
 WARNINGS_MAX: Final = 10
 
 
 class Overlap(NamedTuple):
-    """`project` serves `pattern`, and `other_project` serves `other`, which is the same or wider."""
+    """`project` and `other_project` both serve `pattern`."""
 
     pattern: str
     project: ProjectName
-    other: str
     other_project: ProjectName
 
     def describe(self) -> str:
         """Name both sides."""
-        if self.pattern == self.other:
-            return f"projects {self.project} and {self.other_project} both serve {_shown(self.pattern)}"
-        return (
-            f"requests for {self.pattern} that match no route of project {self.project} can reach project "
-            f"{self.other_project}, which serves {_shown(self.other)}"
-        )
-
-
-def _shown(pattern: str) -> str:
-    return "routes without a domain" if pattern == ANY_DOMAIN else pattern
+        shown = "routes without a domain" if self.pattern == ANY_DOMAIN else self.pattern
+        return f"projects {self.project} and {self.other_project} both serve {shown}"
 
 
 def overlaps(state: ClusterState, arriving: Sequence[ServiceSpec] = ()) -> Iterator[Overlap]:
     """Yield the overlaps once `arriving` is deployed, sorted by pattern.
 
-    A route without a domain is left out where it can get no request, because the domain has a route for all of them.
+    A wider pattern is no overlap, because it gets none of the requests for another project's domain.
     """
     specs = ({name: one.spec for name, one in state.services.items()} | {one.id: one for one in arriving}).values()
-    index = DomainIndex(specs)
-    routes = (route for spec in specs for route in spec.routes)
-    complete = {pattern_of(one.domain) for one in routes if one.claim == RouteSpec(domain=one.domain).claim}
-    for pattern, projects in sorted(index.projects.items()):
-        wider = [one for one in covering(pattern) if one == pattern or one != ANY_DOMAIN or pattern not in complete]
-        for project in sorted(projects):
-            for other in wider:
-                for owner in sorted(index.projects.get(other, set()) - {project}):
-                    is_allowed = is_shared(state, project, pattern, other) or is_shared(state, owner, other, pattern)
-                    if not is_allowed and (other != pattern or project < owner):
-                        yield Overlap(pattern, project, other, owner)
+    for pattern, projects in sorted(DomainIndex(specs).projects.items()):
+        for pair in combinations(sorted(projects), 2):
+            if not any(is_shared(state, project, pattern, pattern) for project in pair):
+                yield Overlap(pattern, *pair)
 
 
 def overlap_warnings(
@@ -65,10 +49,10 @@ def overlap_warnings(
     if not projects:
         return tuple(one.describe() for one in islice(added, WARNINGS_MAX))
     exposed = dict.fromkeys(
-        one.pattern for one in added if one.project in projects and one.other_project not in projects
+        one.pattern for one in added if (one.project in projects) != (one.other_project in projects)
     )
     return tuple(
-        f"requests for {pattern} that match none of your routes can reach another project; add a route for /"
+        f"requests for {pattern} that match none of your routes can reach another project, which serves it too"
         for pattern in islice(exposed, WARNINGS_MAX)
     )
 

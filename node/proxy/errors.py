@@ -40,6 +40,10 @@ class RejectedRequestError(Exception):
         self.kind = kind or str(status)
 
 
+class PasswordWantedError(RejectedRequestError):
+    """A rejection that asks the client for the route's password."""
+
+
 class AuthDeniedError(RejectedRequestError):
     """A rejection that repeats the response of the route's auth service."""
 

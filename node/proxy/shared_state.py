@@ -2,7 +2,7 @@
 
 import math
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from ipaddress import ip_address
 from typing import Protocol
 
@@ -236,10 +236,18 @@ class ProxyState:
         """Return the origin of a request with `fields`, received from `peer` over `connected`."""
         return origin_of(fields, peer, b"https" if is_secure(connected) else b"http", self.is_trusted)
 
-    def https_url(self, head: RequestHead) -> str | None:
-        """Return the HTTPS URL for `head`, or None if its host has no certificate or TLS is not served."""
+    def https_url(self, head: RequestHead, *, allows_address: bool = False) -> str | None:
+        """Return the HTTPS URL for `head`, or None if its host has no certificate or TLS is not served.
+
+        If this `allows_address`, an IP address has the node's own certificate.
+        """
         name = normalize_host(head.host)
-        if self.https_port is None or not head.target.startswith("/") or self.certificates.find(name) is None:
+        server_name: str | None = name
+        if allows_address:
+            with suppress(ValueError):
+                ip_address(name.strip("[]"))
+                server_name = None
+        if self.https_port is None or not head.target.startswith("/") or self.certificates.find(server_name) is None:
             return None
         return f"https://{name}{'' if self.https_port == HTTPS_PORT else f':{self.https_port}'}{head.target}"
 

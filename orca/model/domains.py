@@ -11,8 +11,10 @@ from orca.model.core_api_view import Observation
 from orca.model.ids import ProjectName, RequestId, ServiceId
 
 ANY_DOMAIN: Final = "*"
-DASHBOARD_SERVICE: Final = ServiceId("@orca/dashboard")
-"""Stands for the dashboard in routes, certificates and the access log. No project can have this name."""
+OWN_PROJECT: Final = ProjectName("@orca")
+"""That of the routes to the daemon itself. No project can have this name."""
+DASHBOARD_SERVICE: Final = ServiceId(f"{OWN_PROJECT}/dashboard")
+"""Stands for the dashboard in routes, certificates and the access log."""
 
 
 def pattern_of(domain: str | None) -> str:

@@ -18,7 +18,7 @@ from node.core.egress_connector import Guard, connect
 from node.proxy.access.basic_auth import PasswordChecker
 from node.proxy.access.cluster_rate_limit import ClusterRates
 from node.proxy.access.rate_limit import RateLimiter, client_key
-from node.proxy.errors import MAINTENANCE, AuthDeniedError, RejectedRequestError
+from node.proxy.errors import MAINTENANCE, AuthDeniedError, PasswordWantedError, RejectedRequestError
 from node.proxy.http1.header_forwarding_rules import FORWARDING_HEADERS, HOP_BY_HOP, without
 from node.proxy.http1.header_parser import Field, RequestHead
 from node.proxy.routing.route_policy import RoutePolicy, redirect_url
@@ -172,7 +172,7 @@ class AccessControl:
     async def _check_password(self, secret: str, service: ServiceId, head: RequestHead, who: str) -> None:
         authorization = head.first(b"authorization")
         challenge = (b"WWW-Authenticate", b'Basic realm="restricted", charset="UTF-8"')
-        refusal = RejectedRequestError(401, may_keep_alive=not head.has_body, fields=(challenge,))
+        refusal = PasswordWantedError(401, may_keep_alive=not head.has_body, fields=(challenge,))
         if not authorization:
             raise refusal
         try:

@@ -23,7 +23,8 @@ def segments_of(path: str) -> list[str]:
 
 
 def stays_below(path: str, prefix: str) -> bool:
-    """Return whether every server reads `path` as being under `prefix`, which `segments_of` matched."""
+    """Return whether every server reads `path` as being under `prefix`, which `segments_of` matched in some case."""
     if not _has_other_readings(path):
-        return path.startswith(prefix)
-    return f"{path}/".startswith((f"{prefix}/", f"{prefix};")) and ".." not in segments_of(path)
+        return path.startswith(prefix) or path.lower().startswith(prefix.lower())
+    prefix = prefix.lower()
+    return f"{path.lower()}/".startswith((f"{prefix}/", f"{prefix};")) and ".." not in segments_of(path)

@@ -66,6 +66,11 @@ class RoutePolicy(msgspec.Struct, frozen=True, kw_only=True):
         """Whether every request gets a redirect or the maintenance page."""
         return self.redirect is not None or self.maintenance is not None
 
+    @property
+    def restricts_access(self) -> bool:
+        """Whether some clients are kept out, by their address or for lack of credentials."""
+        return bool(self.allow or self.deny or self.rules.users or self.rules.ask)
+
     def admits(self, client: str) -> bool:
         """Return whether the allow and deny lists admit the address `client`."""
         if not (self.allow or self.deny):

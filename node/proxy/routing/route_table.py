@@ -11,7 +11,7 @@ from node.proxy.http1.header_parser import Field, RequestHead
 from node.proxy.http1.path_normalization import segments_of
 from node.proxy.routing.route_policy import RoutePolicy, compile_policy
 from node.proxy.routing.weighted_round_robin import turns_of
-from orca.model.domains import covering
+from orca.model.domains import ANY_DOMAIN, OWN_PROJECT, covering
 from orca.model.failover import WriteHold
 from orca.model.ids import AllocationId, NodeId, ProjectName, ServiceId, SpecRevision, split_service_id
 from orca.model.ingress import RelayedPort
@@ -192,7 +192,7 @@ class Route(msgspec.Struct, frozen=True, kw_only=True):
 
     def forwarded_target(self, target: str) -> str:
         """Return the origin-form `target` as the workload sees it, after any prefix stripping."""
-        if not self.strip_path or not target.startswith(self.prefix or "/"):
+        if not self.strip_path or not target.lower().startswith(self.prefix.lower() or "/"):
             return target
         rest = target[len(self.prefix) :]
         if self.new_path and (not rest or rest[0] == "?"):
@@ -235,13 +235,18 @@ class Relays(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class _Segment:
-    """A node in the path tree: its route, if any, and its children."""
+    """A node in the path tree: its route, if any, and its children.
 
-    __slots__ = ("children", "route")
+    The root has a second tree with the routes that restrict access, in lower case. Many servers ignore case, so such a
+    route is `guarded` under every spelling of its path.
+    """
+
+    __slots__ = ("children", "guarded", "route")
 
     def __init__(self) -> None:
         self.route: Route | None = None
         self.children: dict[str, _Segment] = {}
+        self.guarded: _Segment | None = None
 
 
 class RouteTable:
@@ -334,7 +339,8 @@ class RouteTable:
         """Return the route for a Host header and a `path` without query, or None; `head` resolves forks.
 
         An exact domain beats the closest `*.domain`, which beats routes for any domain. Then the longest prefix of
-        whole segments wins. The cost is linear in the length of host and path, independent of the number of routes.
+        whole segments wins. A request carries the cookies of its domain, so it never falls from one project's domain
+        to a wider one of another project. The cost does not depend on the number of routes.
         """
         name = normalize_host(host)
         found = self.find(name, path)
@@ -348,33 +354,30 @@ class RouteTable:
 
     def _reaching(self, host: str, path: str) -> Iterator[Route]:
         """Yield every route that covers `host` and `path` as a fork, best match first."""
-        names = [host]
-        while (parent := names[-1].removeprefix("*.").partition(".")[2]) != "":
-            names.append(f"*.{parent}")
-        trees = [self._domains[name] for name in names if name in self._domains]
-        for tree in (*trees, self._any_domain):
-            for route in reversed(_all_along(tree, segments_of(path))):
-                yield route if route.branches else msgspec.structs.replace(route, branches=(route,))
+        for route in self._covering(host, segments_of(path)):
+            yield route if route.branches else msgspec.structs.replace(route, branches=(route,))
 
     def find(self, host: str, path: str) -> Route | None:
         """Like `match`, for an already normalized `host`, without resolving forks, and without the fallback."""
         segments = segments_of(path)
         tree = self._domains.get(host)
+        if tree is None and not self._wildcards:
+            return _longest(self._any_domain, segments)
         found = None if tree is None else _longest(tree, segments)
-        if found is None and self._wildcards:
-            found = self._find_wildcard(host, segments)
-        return found if found is not None else _longest(self._any_domain, segments)
+        return found if found is not None else next(self._covering(host, segments), None)
 
-    def _find_wildcard(self, host: str, segments: list[str]) -> Route | None:
-        """Return the route of the closest `*.domain` that covers the path."""
-        _, dot, parent = host.partition(".")
-        while dot:
-            tree = self._domains.get(f"*.{parent}")
-            found = None if tree is None else _longest(tree, segments)
-            if found is not None:
-                return found
-            _, dot, parent = parent.partition(".")
-        return None
+    def _covering(self, host: str, segments: list[str]) -> Iterator[Route]:
+        """Yield the routes that a request may take, best match first."""
+        owners: set[ProjectName] = set()
+        for pattern in covering(host):
+            tree = self._any_domain if pattern == ANY_DOMAIN else self._domains.get(pattern)
+            if tree is None:
+                continue
+            for route in reversed(_all_along(tree, segments)):
+                if allowed := _for_projects(route, owners):
+                    yield allowed
+            # Orca's own routes, such as that of a webhook, take no domain from a project's wildcard.
+            owners = owners or self._projects.get(pattern, set()) - {OWN_PROJECT}
 
     def targets(self, only: Collection[ServiceId] | None = None) -> tuple[Target, ...]:
         """Return the distinct targets of all services or `only` of some, in a stable order."""
@@ -404,8 +407,27 @@ def _target_order(target: Target) -> tuple[int, str, int, str, int, str]:
     return (target.distance, target.allocation, target.port, target.host, target.host_port, target.protocol.value)
 
 
+def _for_projects(route: Route, projects: Collection[ProjectName]) -> Route | None:
+    """Return what belongs to Orca itself or to `projects` of a route or fork; all of it if there are none."""
+    if not projects:
+        return route
+    branches = route.branches or (route,)
+    own = tuple(branch for branch in branches if split_service_id(branch.service)[0] in {*projects, OWN_PROJECT})
+    if len(own) == len(branches):
+        return route
+    return msgspec.structs.replace(route, branches=own) if own else None
+
+
 def _all_along(tree: _Segment, segments: list[str]) -> list[Route]:
-    """Return every route along `segments`, shortest prefix first."""
+    """Return every route along `segments`, shortest prefix first. Of two equal ones, that in the same case is last."""
+    found = _spelled_along(tree, segments)
+    if tree.guarded is None:
+        return found
+    guarded = _spelled_along(tree.guarded, [segment.lower() for segment in segments])
+    return sorted((*guarded, *found), key=lambda route: len(segments_of(route.prefix)))
+
+
+def _spelled_along(tree: _Segment, segments: list[str]) -> list[Route]:
     found = [] if tree.route is None else [tree.route]
     for segment in segments:
         child = tree.children.get(segment)
@@ -418,6 +440,10 @@ def _all_along(tree: _Segment, segments: list[str]) -> list[Route]:
 
 
 def _longest(tree: _Segment, segments: list[str]) -> Route | None:
+    if tree.guarded is not None:
+        along = _all_along(tree, segments)
+        return along[-1] if along else None
+
     found = tree.route
     for segment in segments:
         child = tree.children.get(segment)
@@ -605,8 +631,16 @@ def _policy_of(service: RoutedService, spec: RouteSpec) -> RoutePolicy | None:
     return compile_policy(service.service + own, spec.rules or service.rules, spec.redirect, service.maintenance)
 
 
-def _insert(tree: _Segment, route: Route) -> None:
-    for segment in segments_of(route.prefix):
+def _insert(root: _Segment, route: Route) -> None:
+    segments = segments_of(route.prefix)
+    _insert_at(root, segments, route)
+    if segments and route.care is not None and route.care.restricts_access:
+        root.guarded = root.guarded or _Segment()
+        _insert_at(root.guarded, [segment.lower() for segment in segments], route)
+
+
+def _insert_at(tree: _Segment, segments: list[str], route: Route) -> None:
+    for segment in segments:
         tree = tree.children.setdefault(segment, _Segment())
     present = tree.route
     if present is None and not (route.methods or route.fields):

@@ -2,6 +2,7 @@
 
 import math
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from ipaddress import ip_address
 
 import h11
 import trio
@@ -15,6 +16,7 @@ from node.proxy.errors import (
     BadBodyError,
     BadHeadError,
     ClientGoneError,
+    PasswordWantedError,
     RejectedRequestError,
     UpstreamLostError,
 )
@@ -262,12 +264,26 @@ class Exchange:
                 scheme="https" if self.origin.is_secure else "http",
                 target=route.forwarded_target(self._head.target),
             )
+        except PasswordWantedError:
+            self._require_secure_connection()
+            raise
         except AuthDeniedError:
             # The auth service may be part of the project, and its response may begin a session.
             if (hold := route.hold_for(self._head.method)) is not None:
                 await self._confirm(hold)
             raise
         self._adopt_policy(care, visit)
+
+    def _require_secure_connection(self) -> None:
+        """Raise RejectedRequestError if the client would send its password across a network in clear text."""
+        if self.origin.is_secure or ip_address(self.origin.client.partition("%")[0]).is_loopback:
+            return
+        may_keep_alive = not self._head.has_body
+        place = self._traffic.https_url(self._head, allows_address=True)
+        if place is None:
+            reason = "This address needs a password, so it is served only over HTTPS."
+            raise RejectedRequestError(403, reason, may_keep_alive=may_keep_alive)
+        raise RejectedRequestError(308, may_keep_alive=may_keep_alive, location=place)
 
     def _adopt_policy(self, care: RoutePolicy | None, visit: Admission | None) -> None:
         """Adopt the policy of the route that admitted the request."""

@@ -3,7 +3,9 @@
 import msgspec
 import pytest
 
+from node.proxy.routing.sni_table import Chain, build_certificate_table
 from orca.model.ids import SpecRevision
+from orca.model.route_rules import RouteRules
 from tests.process.node.proxy.tls_world import CLOSING_GET, GET, connect, show
 from tests.support.certificates import TestAuthority
 from tests.support.node.proxy.proxy_world import proxy_world
@@ -54,6 +56,25 @@ async def test_no_redirect_loop_behind_a_trusted_tls_terminating_proxy(authority
         said = CLOSING_GET[:-2] + b"X-Forwarded-Proto: https\r\n\r\n"
         assert (await world.ask(said)).startswith(b"HTTP/1.1 200 ")
         assert (await world.ask(said.replace(b": https", b": http"))).startswith(b"HTTP/1.1 308 ")
+
+
+async def test_password_is_never_asked_for_in_clear_text_across_a_network(authority):
+    async with proxy_world(trusted_networks=("127.0.0.1",)) as world:
+        own = Chain(names=("a.example",), pem=authority.chain("a.example"))
+        world.proxy.set_certificates(build_certificate_table([own], anonymous=own))
+        upstream = await world.upstream()
+        world.route(upstream.target, rules=RouteRules(users="users"))
+
+        async def ask(host, scheme):
+            hearsay = b"X-Forwarded-For: 192.0.2.7\r\nX-Forwarded-Proto: %b\r\n\r\n" % scheme
+            answer = await world.ask(CLOSING_GET[:-2].replace(b"a.example", host) + hearsay)
+            return int(answer.split()[1]), b"WWW-Authenticate" in answer
+
+        assert await ask(b"a.example", b"https") == (401, True)
+        assert await ask(b"a.example", b"http") == (308, False)
+        assert await ask(b"192.0.2.1", b"http") == (308, False)
+        assert await ask(b"c.example", b"http") == (403, False)
+        assert upstream.received == b""
 
 
 async def test_redirects_do_not_consume_a_revisions_traffic_share(authority: TestAuthority) -> None:

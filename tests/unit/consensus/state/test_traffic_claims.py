@@ -201,21 +201,18 @@ def test_existing_overlap_is_kept_but_not_widened(cluster):
 def test_earlier_wildcard_neither_grows_nor_blocks_a_domain_that_an_admin_assigned(cluster):
     allowed(cluster, site("blog", "*.test"), BLOG)
     denied(cluster, site("shop", "shop.test"), SHOP)
-    assert "project blog, which serves *.test" in overlap_warnings(cluster.state, [site("shop", "shop.test")], ())[0]
+    assert overlap_warnings(cluster.state, [site("shop", "shop.test")], ()) == ()
     allowed(cluster, site("shop", "shop.test"))
     allowed(cluster, site("shop", "shop.test", RouteSpec("shop.test", "/api")), SHOP)
     denied(cluster, site("blog", "*.test", ingress=PASSTHROUGH))
     denied(cluster, site("blog", "*.test", RouteSpec("shop.test", "/login")))
 
 
-def test_earlier_catch_all_blocks_no_domain_and_is_reported_where_it_gets_requests(cluster):
+def test_earlier_catch_all_blocks_no_domain_and_is_reported_only_beside_another(cluster):
     allowed(cluster, site("blog", None), BLOG)
-    partial = site("shop", RouteSpec("shop.test", "/api"))
-    (warning,) = overlap_warnings(cluster.state, [partial], ("shop",))
+    (warning,) = overlap_warnings(cluster.state, [site("shop", RouteSpec(None, "/api"))], ("shop",))
     assert "blog" not in warning
-    allowed(cluster, partial, SHOP)
-    assert [one.subject for one in project_findings(cluster.state)] == ["domain shop.test"]
-    allowed(cluster, site("shop", "shop.test"), SHOP)
+    allowed(cluster, site("shop", RouteSpec("shop.test", "/api")), SHOP)
     assert not list(project_findings(cluster.state))
 
 
