@@ -7,6 +7,8 @@ from tests.support.apps.announcer.project import RELAYS, Announcer, now
 from tests.system.chaos.workload import PRESS
 
 INTERVAL_S = 3
+ERRING_SERVICES = {f"{PRESS}/announcer", f"{PRESS}/relay"}
+"""Orca rightly calls them degraded: one way is a response with status 500, and the relay often has no replica."""
 RELAYED_WAYS = {"relayed-reply", "relayed-call", "relayed-datagram"}
 
 

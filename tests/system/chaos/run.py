@@ -20,7 +20,7 @@ from tests.support.hosts.wall_clock import install_wall_clock
 from tests.support.paths import ROOT
 from tests.support.waiting import pause
 from tests.system.chaos.actions import Operator
-from tests.system.chaos.announcements import Announcements
+from tests.system.chaos.announcements import ERRING_SERVICES, Announcements
 from tests.system.chaos.checks import (
     RESUMES_S,
     SLOW_RESUMES_S,
@@ -454,7 +454,8 @@ class Run:
             firing = [alert for alert in alerts if alert["state"] == "firing"]
             names = {name for alert in firing for name in (alert["id"], *alert.get("stands_for", ()))}
             for one in views:
-                if not is_healthy(one | {"degraded": False} if f"crash-loop:{one['id']}" in names else one):
+                is_excused = f"crash-loop:{one['id']}" in names or one["id"] in ERRING_SERVICES
+                if not is_healthy(one | {"degraded": False} if is_excused else one):
                     return self._is_unsettled(f"{host.name} reports {one} and the alerts {alerts}")
         volumes = self._cluster.hosts[0].get("/v1/volumes").get("volumes", ())
         if any((one.get("move") or {}).get("phase", "done") not in {"done", "failed"} for one in volumes):
