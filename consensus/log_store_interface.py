@@ -267,7 +267,7 @@ class MemoryLogStore:
         """Close the store."""
         self._is_open = False
 
-    def crash(self) -> "MemoryLogStore":
+    def crash(self) -> MemoryLogStore:
         """Close this store and return it as a restarted process would find it."""
         self._is_open = False
         return MemoryLogStore(bytes_max=self.bytes_max, kept=self._kept)

@@ -9,7 +9,7 @@ A position is any ordered value, such as the end of a log or the number of a sna
 """
 
 from collections.abc import Container, Mapping
-from typing import Any, Generic, NamedTuple, Protocol, TypeVar
+from typing import Any, NamedTuple, Protocol
 
 from orca.model.ids import NodeId
 
@@ -18,10 +18,7 @@ class _Ordered(Protocol):
     def __lt__(self, other: Any, /) -> bool: ...
 
 
-Position = TypeVar("Position", bound=_Ordered)
-
-
-class FinalReport(NamedTuple, Generic[Position]):
+class FinalReport[Position: _Ordered](NamedTuple):
     """The `position` of a member after it stored `version`. Data that is replaced or rewound gets another `data_id`."""
 
     data_id: str
@@ -37,7 +34,7 @@ class Winner(NamedTuple):
     standbys: dict[str, NodeId]
 
 
-def elect_owner(
+def elect_owner[Position: _Ordered](
     guarantors: Mapping[str, NodeId],
     version: int,
     reports: Mapping[NodeId, FinalReport[Position]],
@@ -63,11 +60,11 @@ def elect_owner(
     return Winner(winner, guarantors[winner], standbys)
 
 
-def _is_complete(guarantors: Mapping[str, NodeId], positions: Mapping[str, Position]) -> bool:
+def _is_complete[Position: _Ordered](guarantors: Mapping[str, NodeId], positions: Mapping[str, Position]) -> bool:
     return bool(positions) and positions.keys() == guarantors.keys()
 
 
-def _most_current(
+def _most_current[Position: _Ordered](
     guarantors: Mapping[str, NodeId],
     positions: Mapping[str, Position],
     preferred: NodeId | None,

@@ -100,7 +100,7 @@ class GossipDriver:
         self._due_at = Instant(math.inf)
 
     async def run(
-        self, sockets: "GossipSockets", *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
+        self, sockets: GossipSockets, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
     ) -> None:
         """Run until cancelled."""
         with sockets.datagrams:
@@ -217,7 +217,7 @@ class GossipDriver:
                     if data:
                         await stream.send_all(data)
                         self.bytes_sent += len(data)
-            except (OSError, trio.BrokenResourceError, trio.ClosedResourceError):
+            except OSError, trio.BrokenResourceError, trio.ClosedResourceError:
                 self._step(DropCounted(cause="stream_broken"))
             finally:
                 self._replies.pop(number, None)

@@ -1,7 +1,6 @@
 """I/O effects for the gossip driver. All other effects are notifications for the node."""
 
 import enum
-from typing import TypeAlias
 
 import msgspec
 
@@ -50,4 +49,4 @@ class LogMessage(msgspec.Struct, frozen=True, kw_only=True):
     level: MessageLevel = MessageLevel.INFO
 
 
-IoEffect: TypeAlias = SendDatagram | OpenStream | ReplyStream
+type IoEffect = SendDatagram | OpenStream | ReplyStream

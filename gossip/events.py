@@ -1,7 +1,5 @@
 """I/O events that the gossip driver delivers to the machine."""
 
-from typing import TypeAlias
-
 import msgspec
 
 from gossip.swim_and_serf_messages import Address, StreamMessage
@@ -52,6 +50,4 @@ class StallDetected(msgspec.Struct, frozen=True, kw_only=True):
     stall_s: float
 
 
-IoEvent: TypeAlias = (
-    Tick | DatagramReceived | StreamReceived | StreamReplied | StreamFailed | DropCounted | StallDetected
-)
+type IoEvent = Tick | DatagramReceived | StreamReceived | StreamReplied | StreamFailed | DropCounted | StallDetected

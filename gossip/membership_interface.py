@@ -12,7 +12,7 @@ synchronous callbacks, which must not block or raise. Async calls have their own
 """
 
 from collections.abc import Callable, Mapping, Sequence
-from typing import Protocol, TypeAlias
+from typing import Protocol
 
 import msgspec
 
@@ -74,7 +74,7 @@ class QueryReceived(msgspec.Struct, frozen=True, kw_only=True):
     payload: bytes
 
 
-MembershipEvent: TypeAlias = MembersChanged | EventReceived | QueryReceived
+type MembershipEvent = MembersChanged | EventReceived | QueryReceived
 
 
 class QueryParams(msgspec.Struct, frozen=True, kw_only=True):
@@ -111,7 +111,7 @@ class Finished(msgspec.Struct, frozen=True):
     reason: str = ""
 
 
-QueryResult: TypeAlias = Acked | Responded | Finished
+type QueryResult = Acked | Responded | Finished
 
 
 class Membership(Protocol):

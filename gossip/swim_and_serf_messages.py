@@ -5,7 +5,7 @@ and sequence numbers are unsigned 32-bit, and Lamport times unsigned 64-bit.
 """
 
 import enum
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -126,9 +126,9 @@ class PushPull(msgspec.Struct, frozen=True, kw_only=True):
     is_compressed: bool = False
 
 
-StateUpdate: TypeAlias = Alive | Suspect | Dead
-PacketMessage: TypeAlias = Ping | IndirectPing | Ack | Nack | Alive | Suspect | Dead | User
-StreamMessage: TypeAlias = PushPull | Ping | Ack | User | StreamError
+type StateUpdate = Alive | Suspect | Dead
+type PacketMessage = Ping | IndirectPing | Ack | Nack | Alive | Suspect | Dead | User
+type StreamMessage = PushPull | Ping | Ack | User | StreamError
 
 
 class LeaveIntent(msgspec.Struct, frozen=True, kw_only=True):
@@ -193,7 +193,7 @@ class TagFilter(msgspec.Struct, frozen=True, kw_only=True):
     expression: str
 
 
-Filter: TypeAlias = NodeFilter | TagFilter
+type Filter = NodeFilter | TagFilter
 
 
 class Query(msgspec.Struct, frozen=True, kw_only=True):
@@ -230,7 +230,7 @@ class Relay(msgspec.Struct, frozen=True, kw_only=True):
     message: bytes
 
 
-SerfMessage: TypeAlias = LeaveIntent | JoinIntent | SerfState | UserEvent | Query | QueryResponse | Relay
+type SerfMessage = LeaveIntent | JoinIntent | SerfState | UserEvent | Query | QueryResponse | Relay
 
 
 class KeyRequest(msgspec.Struct, frozen=True, kw_only=True):

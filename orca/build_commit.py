@@ -19,7 +19,7 @@ def commit_of(root: Path) -> str:
     """Return the commit of the checkout or installation at `root`. Uncommitted changes are not detected."""
     try:
         text = _read(root / COMMIT_FILE) if (root / COMMIT_FILE).exists() else _head(root / ".git")
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return ""
     return text[:12] if re.fullmatch(r"[0-9a-f]{7,64}", text) else ""
 

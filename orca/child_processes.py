@@ -10,11 +10,11 @@ import signal
 import subprocess
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager, suppress
-from typing import Any, TypeAlias
+from typing import Any
 
 import trio
 
-Stop: TypeAlias = Callable[[trio.Process], Awaitable[None]]
+type Stop = Callable[[trio.Process], Awaitable[None]]
 
 
 async def run_program(

@@ -81,7 +81,7 @@ def read_context(context: IO[bytes], build: ImageBuild) -> tuple[BuildSource, st
                     if path == posixpath.normpath(build.dockerfile):
                         dockerfile = dockerfile or chunk
                 entries[path] = (member.type, member.mode & _MODE_MASK, member.linkname, content.hexdigest())
-    except (tarfile.TarError, EOFError, zlib.error):
+    except tarfile.TarError, EOFError, zlib.error:
         return BuildSource("", ()), ""
     shared = hashlib.sha256(ascii((options.url, sorted(entries.items()))).encode()).hexdigest()
     bases = images_used(dockerfile, build.args, options)

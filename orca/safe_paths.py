@@ -124,7 +124,7 @@ class Entry(NamedTuple):
     link: str = ""
 
 
-def walk(root: Path, *, opens_files: bool = True) -> Generator[Entry, None, None]:
+def walk(root: Path, *, opens_files: bool = True) -> Generator[Entry]:
     """Yield `root` and everything below it in name order, parents first. Raises OSError.
 
     An entry's status and content belong to the same file. Entries that are removed meanwhile are left out.
@@ -188,7 +188,7 @@ def _open_entry(directory: int, name: str, *, opens_files: bool) -> tuple[os.sta
     raise OSError(errno.EBUSY, "it keeps changing its type")
 
 
-def tar_members(root: Path, name: str) -> Generator[tuple[tarfile.TarInfo, IO[bytes] | None], None, None]:
+def tar_members(root: Path, name: str) -> Generator[tuple[tarfile.TarInfo, IO[bytes] | None]]:
     """Yield the header and content of each entry of `walk`, with `root` called `name`. Sockets are left out."""
     first_names: dict[tuple[int, int], str] = {}
     for parts, status, file, link in walk(root):

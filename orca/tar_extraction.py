@@ -1,8 +1,8 @@
 """Extract an untrusted tar archive. Blocking; call it from a thread.
 
 Every path is opened one component at a time without following symbolic links, so no entry can reach outside the
-destination, whatever links the archive or the destination contain. `tarfile`'s own filters are missing from Python
-3.11.2, and they reject the absolute links that are common in containers.
+destination, whatever links the archive or the destination contain. `tarfile`'s own filters reject the absolute links
+that are common in containers.
 """
 
 import os
@@ -108,7 +108,7 @@ class _Extractor:
         os.utime(descriptor, (member.mtime, member.mtime))
 
     @contextmanager
-    def _opened(self, parts: _Parts) -> Generator[int, None, None]:
+    def _opened(self, parts: _Parts) -> Generator[int]:
         with Directory(Path(self._placement.directory, *parts)) as directory:
             descriptor = os.open(".", _DIRECTORY, dir_fd=directory.descriptor)
         try:

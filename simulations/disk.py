@@ -54,7 +54,7 @@ class SimulatedDisk:
         """The data that is guaranteed to survive a crash."""
         return self._synced
 
-    def open(self) -> "SimulatedDisk":
+    def open(self) -> SimulatedDisk:
         """Reopen the disk after a restart."""
         self._is_open = True
         return self

@@ -5,14 +5,13 @@ Without faults, messages between two addresses arrive once and in order. Each fa
 """
 
 from collections.abc import Callable, Hashable
-from typing import Generic, NamedTuple, TypeAlias, TypeVar
+from typing import NamedTuple
 
 import msgspec
 
 from simulations.world import World
 
-Address: TypeAlias = Hashable
-P = TypeVar("P")
+type Address = Hashable
 
 
 class Conditions(msgspec.Struct, kw_only=True):
@@ -67,7 +66,7 @@ class _Traffic:
         self.clogged_until = 0.0
 
 
-class Network(Generic[P]):
+class Network[P]:
     """Delivers payloads between attached addresses."""
 
     def __init__(self, world: World, conditions: Conditions | None = None, name: str = "network") -> None:

@@ -33,7 +33,7 @@ from simulations.subjects.raft_engine_interface import Reply
 from simulations.world import RandomStream, World
 
 
-def _forbid_contradiction(process: "RegisterNode") -> None:
+def _forbid_contradiction(process: RegisterNode) -> None:
     raise AssertionError(f"{process.node} has found another history in a group that can have only one")
 
 

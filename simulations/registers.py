@@ -6,7 +6,6 @@ applied once, however often it appears in the log.
 
 import enum
 import zlib
-from typing import TypeAlias
 
 import msgspec
 
@@ -52,7 +51,7 @@ class Unknown(msgspec.Struct, frozen=True, kw_only=True):
     """The operation may have been applied, or may still be."""
 
 
-Response: TypeAlias = Done | Rejected | Unknown
+type Response = Done | Rejected | Unknown
 
 
 def apply_operation(value: str, operation: Operation) -> Outcome:
@@ -117,7 +116,7 @@ class Registers:
         return msgspec.msgpack.encode(_Snapshot(values=self.values, answers=self.answers, digest=self.digest))
 
     @classmethod
-    def decode(cls, payload: bytes) -> "Registers":
+    def decode(cls, payload: bytes) -> Registers:
         """Decode a snapshot."""
         kept = msgspec.msgpack.decode(payload, type=_Snapshot)
         registers = cls()

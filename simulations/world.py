@@ -9,11 +9,8 @@ import hashlib
 import heapq
 import random
 from collections.abc import Callable, Sequence
-from typing import TypeVar
 
 from orca.model.units import Instant
-
-T = TypeVar("T")
 
 
 class RandomStream(random.Random):
@@ -23,7 +20,7 @@ class RandomStream(random.Random):
         """Return True with `probability`. Draws nothing for 0, so a disabled fault does not shift the stream."""
         return probability > 0 and self.random() < probability
 
-    def pick(self, items: Sequence[T]) -> T:
+    def pick[T](self, items: Sequence[T]) -> T:
         """Return a random element of the non-empty `items`."""
         return items[int(self.random() * len(items))]
 

@@ -106,8 +106,6 @@ CHECKS = (
     Check("simulation", (*PYTHON, "simulations", "--seed", "1")),
 )
 LOWEST = Check("lowest", (*PYTHON, "tests.lowest_versions"), "raise the lower bound in pyproject.toml")
-NEWEST_DEMO = Check("newest-demo", (*PYTHON, "tests.newest_python", "demo"))
-NEWEST_UNIT = Check("newest-unit", (*PYTHON, "tests.newest_python"))
 UNIT = Tier("unit", "tests/unit tests/recorded", 2)
 PROCESS = Tier("process", "tests/process", 6)
 # Two clusters use up two cores. With a third, a deploy that takes a minute can reach its deadline.
@@ -157,9 +155,6 @@ def select(options):
     tiers = [tier for tier in TIERS if not only or only & {"tests", tier.name}]
 
     is_whole_run = not (only or options.fast or options.expression or options.extra)
-    for check in (NEWEST_DEMO, NEWEST_UNIT):
-        if check.name in only or (is_whole_run and (options.all or options.nightly)):
-            checks.append(check)
     if "lowest" in only or (is_whole_run and options.nightly):
         checks.append(LOWEST)
 
@@ -295,7 +290,7 @@ def run_stages(checks, tiers, options):
         # Its one cluster at a time leaves much of the CPU time unused, but must get all that it asks for.
         foreground = ALONE
         niceness = 15
-        in_background = [stage for stage in stages if stage in (*CHECKS, UNIT, NEWEST_UNIT)]
+        in_background = [stage for stage in stages if stage in (*CHECKS, UNIT)]
     elif UNIT in tiers:
         foreground = UNIT
         niceness = 0
@@ -368,11 +363,11 @@ def parse_arguments(arguments):
         epilog="Arguments after -- go to pytest. Tests that are selected by name, stage or path run whatever their "
         "length, unless --ci or --fast is given.",
     )
-    stages = [*(stage.name for stage in (*CHECKS, NEWEST_DEMO, NEWEST_UNIT, LOWEST, *TIERS, *ON_REQUEST)), "tests"]
+    stages = [*(stage.name for stage in (*CHECKS, LOWEST, *TIERS, *ON_REQUEST)), "tests"]
     parser.add_argument("-k", dest="expression", default="", metavar="EXPR", help="select tests by name")
     parser.add_argument("--fast", action="store_true", help="run only the static checks and the unit tests")
     parser.add_argument("--ci", action="store_true", help="add the process tier and the main scenarios on test hosts")
-    parser.add_argument("--all", action="store_true", help="add every other scenario and the newest Python")
+    parser.add_argument("--all", action="store_true", help="add every other scenario")
     parser.add_argument("--nightly", action="store_true", help="like --all, with repeated rounds and the real model")
     parser.add_argument("--fresh", action="store_true", help="with --all or --nightly: also run what has passed before")
     parser.add_argument("--save-durations", action="store_true", help="update tests/durations.json and exit")

@@ -6,7 +6,7 @@ import sys
 from tests.support.build_cache import npm_installation
 from tests.support.paths import ROOT
 
-PACKAGES = ("@biomejs/biome@2.6.12",)
+PACKAGES = ("@biomejs/biome@2.6.13",)
 
 
 def main(arguments):

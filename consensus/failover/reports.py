@@ -1,14 +1,14 @@
 """Read what the members of a group report."""
 
 from collections.abc import Mapping
-from typing import Final, TypeAlias
+from typing import Final
 
 from consensus.state.failover_records import FailoverGroup
 from orca.model.failover import CopyFault, CopyReport
 from orca.model.ids import NodeId
 from orca.model.node import NodeFacts
 
-Reports: TypeAlias = Mapping[NodeId, CopyReport]
+type Reports = Mapping[NodeId, CopyReport]
 _CANNOT_SERVE: Final = frozenset({CopyFault.UNAVAILABLE, CopyFault.MISSING})
 
 

@@ -1,7 +1,5 @@
 """Feed messages and their encoding."""
 
-from typing import TypeAlias
-
 import msgspec
 
 from consensus.log_store_interface import Entry, SnapshotMeta
@@ -68,7 +66,7 @@ class Current(msgspec.Struct, frozen=True, kw_only=True, tag="current"):
     has_diverged: bool = False
 
 
-FeedMessage: TypeAlias = Follow | SnapshotBegun | SnapshotPart | Committed | Current
+type FeedMessage = Follow | SnapshotBegun | SnapshotPart | Committed | Current
 
 _encoder = msgspec.msgpack.Encoder()
 _decoder: msgspec.msgpack.Decoder[FeedMessage] = msgspec.msgpack.Decoder(FeedMessage)

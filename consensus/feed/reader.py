@@ -1,7 +1,7 @@
 """The receiving end of the feed: reassembles snapshots and validates the stream."""
 
 import zlib
-from typing import Final, TypeAlias
+from typing import Final
 
 import msgspec
 
@@ -34,7 +34,7 @@ class Install(msgspec.Struct, frozen=True, kw_only=True):
     snapshot: Snapshot
 
 
-FeedUpdate: TypeAlias = Learn | Install | Current
+type FeedUpdate = Learn | Install | Current
 
 
 class FeedReader:

@@ -1,7 +1,6 @@
 """Effects that the Raft machine asks its driver to perform, in list order."""
 
 from collections.abc import Sequence
-from typing import TypeAlias
 
 import msgspec
 
@@ -134,8 +133,8 @@ class LogMessage(msgspec.Struct, frozen=True, kw_only=True):
     message: str
 
 
-Save: TypeAlias = SaveHardState | SaveEntries | SaveSnapshot
-Effect: TypeAlias = (
+type Save = SaveHardState | SaveEntries | SaveSnapshot
+type Effect = (
     Save
     | SendMessage
     | RestoreSnapshot

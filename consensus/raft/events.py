@@ -1,7 +1,5 @@
 """Input events of the Raft machine."""
 
-from typing import TypeAlias
-
 import msgspec
 
 from consensus.log_store_interface import Entry, Snapshot
@@ -74,7 +72,7 @@ class Remove(msgspec.Struct, frozen=True, kw_only=True, tag="Remove"):
     node: NodeId
 
 
-MembershipChange: TypeAlias = AddLearner | Promote | Remove
+type MembershipChange = AddLearner | Promote | Remove
 
 
 class MembershipProposed(msgspec.Struct, frozen=True, kw_only=True):
@@ -154,7 +152,7 @@ class SaveFailed(msgspec.Struct, frozen=True, kw_only=True):
     detail: str
 
 
-Event: TypeAlias = (
+type Event = (
     Tick
     | Restarted
     | Stalled

@@ -32,11 +32,11 @@ class LogOutline(msgspec.Struct, frozen=True, kw_only=True):
     commit_index: LogIndex
     voter_count: int
 
-    def contradicts(self, other: "LogOutline") -> bool:
+    def contradicts(self, other: LogOutline) -> bool:
         """Return whether the two logs are of different histories. No two logs of a healthy group are, at any time."""
         return self._differs(other, min(self.commit_index, other.commit_index))
 
-    def can_lead(self, follower: "LogOutline") -> bool:
+    def can_lead(self, follower: LogOutline) -> bool:
         """Return whether this log has all that a leader of `follower` must have.
 
         That is every entry that the follower has committed (§3.6.3), and every one of the leader's own term.
@@ -47,7 +47,7 @@ class LogOutline(msgspec.Struct, frozen=True, kw_only=True):
             return False
         return not self._differs(follower, follower.commit_index)
 
-    def _differs(self, other: "LogOutline", through: LogIndex) -> bool:
+    def _differs(self, other: LogOutline, through: LogIndex) -> bool:
         """Return whether the logs differ up to `through`, or up to an entry of the same index and term (§3.5)."""
         checksums = {landmark.index: landmark.checksum for landmark in self.landmarks}
         other_checksums = {landmark.index: landmark.checksum for landmark in other.landmarks}

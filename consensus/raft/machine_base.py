@@ -72,7 +72,7 @@ class _Mark(NamedTuple):
     commit_index: LogIndex
     applied_index: LogIndex
     uncommitted_bytes: int
-    told: "_Reported"
+    told: _Reported
 
 
 class _Reported(NamedTuple):

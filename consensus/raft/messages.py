@@ -5,7 +5,7 @@ misplaced entry raises PeerProtocolError in the decoder and never reaches the ma
 message has the `outline` of the sender's log.
 """
 
-from typing import Annotated, Final, TypeAlias
+from typing import Annotated, Final
 
 import msgspec
 
@@ -209,7 +209,7 @@ class EpochNotice(_Message, frozen=True, kw_only=True, tag="EpochNotice"):
     """Reply to any message of a lower epoch: a new quorum has been forced since."""
 
 
-Message: TypeAlias = (
+type Message = (
     PreVote
     | PreVoteReply
     | RequestVote

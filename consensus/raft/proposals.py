@@ -59,7 +59,7 @@ class Proposals(Reads):
             )
         )
 
-    def _budget(self) -> "_Budget":
+    def _budget(self) -> _Budget:
         """Return how much more the leader can accept now."""
         if self._transfer_to is not None:
             detail = f"leadership is being transferred to {self._transfer_to}"

@@ -2,11 +2,8 @@
 
 import enum
 from collections.abc import Iterable, Sequence
-from typing import TypeVar
 
 from orca.model.ids import NodeId
-
-N = TypeVar("N", int, float)
 
 
 def quorum_size(voters: int) -> int:
@@ -14,7 +11,7 @@ def quorum_size(voters: int) -> int:
     return voters // 2 + 1
 
 
-def reached_by_quorum(values: Sequence[N]) -> N:
+def reached_by_quorum[N: (int, float)](values: Sequence[N]) -> N:
     """Return the highest value that a quorum has reached, given one value per voter (§3.5)."""
     return sorted(values)[(len(values) - 1) // 2]
 

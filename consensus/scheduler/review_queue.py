@@ -13,7 +13,7 @@ from consensus.scheduler.placement.service_groups import may_have_groups
 from consensus.scheduler.serving_revision import serving_revision
 from consensus.state.failover_records import FailoverGroup
 from consensus.state.records import ServiceRecord
-from consensus.state.tracked_table import ChangeReader, K, TrackedTable, V
+from consensus.state.tracked_table import ChangeReader, TrackedTable
 from orca.model.ids import NodeId, ProjectName, ServiceId, service_id, split_service_id
 from orca.model.units import WallMs
 
@@ -117,7 +117,7 @@ def _shared_inputs(situation: SchedulingContext) -> object:
     )
 
 
-def _differing_keys(before: dict[K, V], after: dict[K, V]) -> list[K]:
+def _differing_keys[K, V](before: dict[K, V], after: dict[K, V]) -> list[K]:
     return [key for key in before | after if before.get(key) != after.get(key)]
 
 

@@ -1,7 +1,7 @@
 """Apply a command to the state. Total, deterministic, and the state's only writer."""
 
 from collections.abc import Callable
-from typing import Any, Final, TypeAlias, get_args
+from typing import Any, Final, get_args
 
 from consensus.state.cluster import (
     REQUEST_CHANGES_KEPT,
@@ -102,7 +102,7 @@ from consensus.state.schema import explain_unfinished_upgrade, schema_of
 from consensus.state.schema_gates import SchemaGate
 from orca.model.ids import LogIndex, RequestId, StateRevision
 
-_Handler: TypeAlias = Callable[[ClusterState, StateRevision, Any], HandlerResult]
+type _Handler = Callable[[ClusterState, StateRevision, Any], HandlerResult]
 _REQUEST_TYPES: Final = (Change, AdmitNode)
 
 

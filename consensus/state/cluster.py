@@ -175,7 +175,7 @@ class ClusterState(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         assert isinstance(self.allocations, AllocationTable), "a frozen state has no allocation indexes"
         return self.allocations
 
-    def freeze(self) -> "FrozenState":
+    def freeze(self) -> FrozenState:
         """Return a point-in-time view of the state for another thread.
 
         It copies the tables and shares the immutable records, which takes a few milliseconds for 100,000 allocations.

@@ -200,6 +200,6 @@ class FailoverGroup(Record, frozen=True, kw_only=True):
             return True  # after a recovery, the election has yet to show which data is the present one
         return any(last.epoch == snapshot.epoch and snapshot <= last for last in self.ancestors)
 
-    def revised(self, **changes: Any) -> "FailoverGroup":
+    def revised(self, **changes: Any) -> FailoverGroup:
         """Return the next version."""
         return replace(self, version=self.version + 1, **changes)

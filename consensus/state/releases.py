@@ -9,7 +9,6 @@ does. Followers wait for that service's pre-deploy job, and go back with it.
 
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping
-from typing import TypeAlias
 
 from consensus.state.cluster import ClusterState
 from consensus.state.records import RevisionRecord, ServiceRecord
@@ -22,7 +21,7 @@ from orca.model.remedy import CauseFix, RemedyAction
 from orca.model.spec import ServiceSpec, WasmModule
 from orca.model.storage import written_volumes
 
-Targets: TypeAlias = dict[ServiceId, SpecRevision | None]
+type Targets = dict[ServiceId, SpecRevision | None]
 """The revision to which each service returns, which may no longer be kept. None for a service that did not run."""
 
 

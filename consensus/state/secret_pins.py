@@ -6,7 +6,6 @@ A revision pins one version of each secret that it references. `state.secrets` h
 """
 
 from collections.abc import Mapping
-from typing import TypeAlias
 
 from consensus.state.cluster import ClusterState
 from consensus.state.records import RevisionRecord, SecretPin, SecretRecord, ServiceRecord
@@ -17,9 +16,9 @@ from orca.model.job_derivation import DEPLOY_JOB, SCHEDULED, is_run
 from orca.model.secrets import find_secret, ingress_secrets_of, secrets_of
 from orca.model.spec import ServiceSpec
 
-Pins: TypeAlias = dict[str, SecretPin]
+type Pins = dict[str, SecretPin]
 """By the name that the spec uses."""
-Carried: TypeAlias = Mapping[SecretId, StateRevision]
+type Carried = Mapping[SecretId, StateRevision]
 """The secrets that come with a deploy, each with the version that has its value."""
 
 
@@ -93,7 +92,8 @@ def deploy_pins(state: ClusterState, spec: ServiceSpec, carried: Carried) -> Pin
 
 def changed_pins(state: ClusterState, record: ServiceRecord, changed: Carried) -> Pins:
     """Return the new versions that the replicas of a service get when the `changed` secrets become the present ones."""
-    spec, pins = record.spec, Pins()
+    spec = record.spec
+    pins: Pins = {}
     for name in () if is_run(spec) else secrets_of(spec):  # runs are not repeated
         secret = find_secret(spec.project, name, lambda one: one in state.secrets or one in changed)
         if secret is not None and secret in changed:

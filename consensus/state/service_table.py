@@ -7,15 +7,15 @@ whenever the index was built: every node must apply a command alike.
 
 from collections.abc import Callable, Hashable, Iterable, Mapping
 from functools import cache, wraps
-from typing import Any, TypeAlias
+from typing import Any
 
 from consensus.state.records import ServiceRecord
 from consensus.state.tracked_table import TrackedTable
 from orca.model.ids import ServiceId
 from orca.model.storage import image_mounts
 
-KeysOf: TypeAlias = Callable[[ServiceRecord], Iterable[Hashable]]
-_Index: TypeAlias = dict[Any, set[ServiceId]]
+type KeysOf = Callable[[ServiceRecord], Iterable[Hashable]]
+type _Index = dict[Any, set[ServiceId]]
 
 
 class ServiceTable(TrackedTable[ServiceId, ServiceRecord]):
@@ -39,7 +39,7 @@ class ServiceTable(TrackedTable[ServiceId, ServiceRecord]):
         super().__delitem__(service)
         del self._order[service]
 
-    def copy(self) -> "ServiceTable":
+    def copy(self) -> ServiceTable:
         """Return an independent table with the same records."""
         return ServiceTable(self)
 

@@ -12,7 +12,7 @@ Before schema 6 only names were stored. Such a user has no subject until their n
 """
 
 import hashlib
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from msgspec.structs import replace
 
@@ -22,7 +22,7 @@ from consensus.state.schema_gates import SchemaGate
 
 FORMER_NAMES_KEPT: Final = 10
 
-OwnedRecord: TypeAlias = ApiTokenRecord | JoinTokenRecord | WebhookRecord
+type OwnedRecord = ApiTokenRecord | JoinTokenRecord | WebhookRecord
 
 
 def known_users(state: ClusterState) -> dict[str, SsoUserRecord]:

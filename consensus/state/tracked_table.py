@@ -3,16 +3,13 @@
 from collections import deque
 from collections.abc import Mapping
 from itertools import islice
-from typing import Any, Final, Generic, NoReturn, TypeVar
-
-K = TypeVar("K")
-V = TypeVar("V")
+from typing import Any, Final, NoReturn
 
 CHANGES_KEPT: Final = 16_384
 """A reader that is further behind starts again from the whole table."""
 
 
-class ItemwiseDict(dict[K, V]):
+class ItemwiseDict[K, V](dict[K, V]):
     """A dict whose every modification goes through `__setitem__` or `__delitem__`."""
 
     def pop(self, name: K, *default: Any) -> Any:
@@ -38,7 +35,7 @@ class ItemwiseDict(dict[K, V]):
     update = setdefault = popitem = __ior__ = _unsupported
 
 
-class TrackedTable(ItemwiseDict[K, V]):
+class TrackedTable[K, V](ItemwiseDict[K, V]):
     """`changes` counts the modifications, and `recent` has the keys of the latest, newest first."""
 
     def __init__(self, content: Mapping[K, V] | None = None) -> None:
@@ -57,7 +54,7 @@ class TrackedTable(ItemwiseDict[K, V]):
         self.recent.appendleft(key)
 
 
-class ChangeReader(Generic[K]):
+class ChangeReader[K]:
     """One cache's position in the changes of some tables."""
 
     def __init__(self) -> None:

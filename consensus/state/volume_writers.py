@@ -39,7 +39,7 @@ class WrittenData(msgspec.Struct, frozen=True, kw_only=True):
     path: str
     nodes: frozenset[NodeId]
 
-    def overlaps(self, other: "WrittenData") -> bool:
+    def overlaps(self, other: WrittenData) -> bool:
         """Return whether the two may be the same files."""
         if self.volume.id == other.volume.id:
             return True

@@ -1,7 +1,7 @@
 """Forecast the loss of each host in turn, and say what each project that fails over would then lack. No I/O."""
 
 from collections.abc import Collection, Iterator, Set
-from typing import Final, TypeAlias
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -25,7 +25,7 @@ from orca.model.protection import GapKind, ProtectionGap
 from orca.model.spec import Resources, ServiceSpec
 from orca.model.units import WallMs
 
-Gaps: TypeAlias = dict[ProjectName, list[ProtectionGap]]
+type Gaps = dict[ProjectName, list[ProtectionGap]]
 _NODE_FIX: Final = "change that, or add a suitable node"
 
 

@@ -3,11 +3,11 @@
 from collections.abc import Mapping
 from functools import lru_cache
 from ipaddress import IPv6Address, ip_address
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 import msgpack
 
-Fields: TypeAlias = Mapping[bytes, Any]
+type Fields = Mapping[bytes, Any]
 
 NAME_BYTES_MAX: Final = 512
 """Longer than any reasonable name, and small enough to store for thousands of members."""

@@ -1,7 +1,5 @@
 """Effects of the facts machine."""
 
-from typing import TypeAlias
-
 import msgspec
 
 from gossip.effects import LogMessage
@@ -48,4 +46,4 @@ class IncarnationRaised(msgspec.Struct, frozen=True, kw_only=True):
     incarnation: int
 
 
-FactsEffect: TypeAlias = FactLearned | SendFacts | SendBulk | IncarnationRaised | LogMessage
+type FactsEffect = FactLearned | SendFacts | SendBulk | IncarnationRaised | LogMessage

@@ -1,7 +1,5 @@
 """Input events of the facts machine."""
 
-from typing import TypeAlias
-
 import msgspec
 
 from gossip.events import Tick
@@ -54,6 +52,4 @@ class Resumed(msgspec.Struct, frozen=True, kw_only=True):
     """Resume after `Paused`."""
 
 
-FactsEvent: TypeAlias = (
-    Tick | FactWritten | FactRemoved | FrameReceived | PeerAppeared | PeerDeparted | Paused | Resumed
-)
+type FactsEvent = Tick | FactWritten | FactRemoved | FrameReceived | PeerAppeared | PeerDeparted | Paused | Resumed

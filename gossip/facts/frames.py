@@ -6,7 +6,7 @@ and counted.
 """
 
 from collections.abc import Iterable, Sequence
-from typing import Final, TypeAlias
+from typing import Final
 
 import msgspec
 
@@ -77,7 +77,7 @@ class Delta(msgspec.Struct, frozen=True, array_like=True, tag="u"):
     is_push: bool = False
 
 
-FactMessage: TypeAlias = Summary | Digest | Delta
+type FactMessage = Summary | Digest | Delta
 
 
 class Frame(msgspec.Struct, frozen=True):

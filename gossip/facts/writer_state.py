@@ -81,7 +81,7 @@ class WriterState:
         )
         return DeltaFit.EXTENDS if connects else DeltaFit.GAP
 
-    def after(self, delta: Delta, now: Instant) -> "WriterState":
+    def after(self, delta: Delta, now: Instant) -> WriterState:
         """Return a new state with `delta` applied, which must extend or reset this one."""
         following = WriterState(self.writer, delta.incarnation)
         if self.fit(delta) is DeltaFit.RESETS:

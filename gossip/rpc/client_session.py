@@ -4,7 +4,7 @@ Requests may overlap and are matched by sequence number, which also determines w
 abandoned request is therefore tracked until its reply arrives, and a stopped stream while records may be in flight.
 """
 
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from gossip.codec.go_msgpack import as_fields
 from gossip.rpc.protocol import (
@@ -47,7 +47,7 @@ class Record(NamedTuple):
     fields: Fields
 
 
-Incoming: TypeAlias = Reply | Record
+type Incoming = Reply | Record
 
 
 class ClientSession:

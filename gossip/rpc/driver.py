@@ -13,7 +13,7 @@ unresponsive agent, and `PeerProtocolError` for an invalid response.
 
 import contextlib
 from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 import trio
 
@@ -77,8 +77,6 @@ from orca.errors import (
     PeerProtocolError,
 )
 
-S = TypeVar("S")
-T = TypeVar("T")
 LOCAL_TIMEOUT_S: Final = 10.0
 """Timeout for requests that the agent handles locally, and for connecting and writing."""
 CLUSTER_TIMEOUT_S: Final = 60.0
@@ -99,7 +97,7 @@ class _Call:
         self.reply: Reply | None = None
 
 
-class _Stream(Generic[T]):
+class _Stream[T]:
     """The sending side of a stream's channel."""
 
     def __init__(self, decode: Callable[[Fields], T | None], is_wanted: Callable[[T], bool] = lambda _: True) -> None:
@@ -122,7 +120,7 @@ class _Stream(Generic[T]):
             self.end(
                 NotAvailableError(f"the stream was closed because its reader fell {RECORDS_BUFFERED} records behind")
             )
-        except (trio.BrokenResourceError, trio.ClosedResourceError):
+        except trio.BrokenResourceError, trio.ClosedResourceError:
             pass  # the consumer is gone, and the stream is about to be stopped
 
     def end(self, failure: OrcaError | None) -> None:
@@ -204,7 +202,7 @@ class RpcClient:
     # Streams.
 
     @contextlib.asynccontextmanager
-    async def follow_events(self, kinds: str = "*") -> AsyncGenerator[trio.MemoryReceiveChannel[MembershipEvent], None]:
+    async def follow_events(self, kinds: str = "*") -> AsyncGenerator[trio.MemoryReceiveChannel[MembershipEvent]]:
         """Stream future events that match `kinds`, such as `member-join,user:deploy` (`stream`, `stop`).
 
         An agent delays member changes by a second to coalesce them.
@@ -214,13 +212,13 @@ class RpcClient:
             yield channel
 
     @contextlib.asynccontextmanager
-    async def follow_log(self, level: str = "info") -> AsyncGenerator[trio.MemoryReceiveChannel[str], None]:
+    async def follow_log(self, level: str = "info") -> AsyncGenerator[trio.MemoryReceiveChannel[str]]:
         """Stream the agent's recent and future log lines (`monitor`, `stop`)."""
         async with self._following(FollowLog(level=level), _Stream(decode_log)) as channel:
             yield channel
 
     @contextlib.asynccontextmanager
-    async def ask(self, question: QueryParams) -> AsyncGenerator[trio.MemoryReceiveChannel[Acked | Responded], None]:
+    async def ask(self, question: QueryParams) -> AsyncGenerator[trio.MemoryReceiveChannel[Acked | Responded]]:
         """Send a query and stream the results until it times out (`query`)."""
 
         def decode(fields: Fields) -> Acked | Responded | None:
@@ -233,9 +231,9 @@ class RpcClient:
             yield channel
 
     @contextlib.asynccontextmanager
-    async def _following(
+    async def _following[T](
         self, request: Streaming, stream: _Stream[T]
-    ) -> AsyncGenerator[trio.MemoryReceiveChannel[T], None]:
+    ) -> AsyncGenerator[trio.MemoryReceiveChannel[T]]:
         reply = await self._request(request, stream=stream)
         try:
             with stream.receiver:
@@ -322,7 +320,7 @@ class RpcClient:
             await trio.lowlevel.checkpoint()
         return tuple(sorted(found, key=lambda member: member.node))
 
-    async def _request(
+    async def _request[T](
         self, request: Request, timeout_s: float = LOCAL_TIMEOUT_S, *, stream: _Stream[T] | None = None
     ) -> Reply:
         reply = await self._call(request, timeout_s, stream=stream)
@@ -330,7 +328,7 @@ class RpcClient:
             raise self._reply_error(request, reply.error)
         return reply
 
-    async def _call(self, request: Request, timeout_s: float, *, stream: _Stream[T] | None = None) -> Reply:
+    async def _call[T](self, request: Request, timeout_s: float, *, stream: _Stream[T] | None = None) -> Reply:
         if self._failure is not None:
             raise _clone_error(self._failure)
         if self._session.open_count >= OPEN_MAX:
@@ -359,10 +357,10 @@ class RpcClient:
             f"the Serf agent at {self._agent} did not respond to `{command_of(request)}` within {timeout_s:g} s"
         )
 
-    def _read(self, decode: Callable[[Fields], T], reply: Reply) -> T:
+    def _read[T](self, decode: Callable[[Fields], T], reply: Reply) -> T:
         return self._decoded(decode, reply.fields)
 
-    def _decoded(self, decode: Callable[[S], T], value: S) -> T:
+    def _decoded[S, T](self, decode: Callable[[S], T], value: S) -> T:
         """Return `decode(value)`, converting a CodecError to PeerProtocolError."""
         try:
             return decode(value)
@@ -393,7 +391,7 @@ def _clone_error(failure: OrcaError) -> OrcaError:
 
 
 @contextlib.asynccontextmanager
-async def connect(agent: Address, auth_key: str = "") -> AsyncGenerator[RpcClient, None]:
+async def connect(agent: Address, auth_key: str = "") -> AsyncGenerator[RpcClient]:
     """Connect to the Serf agent's RPC port at `agent`.
 
     Raises NodeUnreachableError if it does not respond, and ForbiddenError for a wrong key.

@@ -8,7 +8,7 @@ Strings and bytes are written in the 2013 msgpack format (str8, bin), as Serf's 
 this module, also read the older raw family.
 """
 
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple
 
 import msgpack
 
@@ -96,7 +96,7 @@ SERVER_LIMITS: Final = Limits(256 * 1024, 4096)
 CLIENT_LIMITS: Final = Limits(16 * 2**20, 32_768)
 """Limits for replies: a list of 32,768 members of 512 bytes each."""
 
-_Value: TypeAlias = Any
+type _Value = Any
 
 
 class ValueReader:

@@ -1,7 +1,7 @@
 """Encoding and decoding of reply bodies and stream records."""
 
 from collections.abc import Mapping
-from typing import Final, TypeAlias, assert_never
+from typing import Final, assert_never
 
 from gossip.codec.go_msgpack import as_fields, blob, flag, host_bytes, host_text, text, uint
 from gossip.membership_interface import (
@@ -39,7 +39,7 @@ _VERSION_KEYS: Final = ("ProtocolMin", "ProtocolMax", "ProtocolCur", "DelegateMi
 _LOG_BYTES_MAX: Final = 64 * 1024
 _STATS_BYTES_MAX: Final = 64 * 1024
 
-Stats: TypeAlias = dict[str, dict[str, str]]
+type Stats = dict[str, dict[str, str]]
 
 
 def encode_member(member: Member) -> bytes:

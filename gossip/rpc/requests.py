@@ -3,7 +3,7 @@
 import base64
 import binascii
 from collections.abc import Callable, Mapping
-from typing import Any, Final, TypeAlias, assert_never
+from typing import Any, Final, assert_never
 
 import msgspec
 
@@ -122,8 +122,8 @@ class ReadCoordinate(msgspec.Struct, frozen=True, kw_only=True):
     node: str
 
 
-Streaming: TypeAlias = FollowEvents | FollowLog | SendQuery
-Request: TypeAlias = (
+type Streaming = FollowEvents | FollowLog | SendQuery
+type Request = (
     Handshake
     | Auth
     | SendEvent

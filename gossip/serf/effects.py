@@ -1,7 +1,6 @@
 """Effects and notifications of the Serf layer, in list order."""
 
 import enum
-from typing import TypeAlias
 
 import msgspec
 
@@ -203,7 +202,7 @@ class NameLost(msgspec.Struct, frozen=True, kw_only=True):
     answers: int
 
 
-SerfEffect: TypeAlias = (
+type SerfEffect = (
     StatusChanged
     | UserEventReceived
     | QueryReceived

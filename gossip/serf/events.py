@@ -1,7 +1,5 @@
 """Requests from the node to the Serf layer. Peer messages arrive through the delegate methods instead."""
 
-from typing import TypeAlias
-
 import msgspec
 
 from gossip.events import Tick
@@ -97,9 +95,9 @@ class RotationRequested(msgspec.Struct, frozen=True, kw_only=True):
     allows_absent: bool = False
 
 
-LifecycleEvent: TypeAlias = JoinStarted | JoinEnded | LeaveRequested | SwimLeft
+type LifecycleEvent = JoinStarted | JoinEnded | LeaveRequested | SwimLeft
 """Events about this node joining or leaving."""
-Request: TypeAlias = (
+type Request = (
     EventRequested
     | QueryRequested
     | QueryClosed
@@ -110,4 +108,4 @@ Request: TypeAlias = (
     | RotationRequested
 )
 """Requests that the node makes while it is a member."""
-SerfEvent: TypeAlias = Tick | LifecycleEvent | Request
+type SerfEvent = Tick | LifecycleEvent | Request

@@ -6,7 +6,7 @@ syntax and matches in linear time. Unlike Go, this module limits the size of an 
 
 import re
 from collections.abc import Callable
-from typing import Final, TypeAlias
+from typing import Final
 
 EXPRESSION_LENGTH_MAX: Final = 256
 """In characters. Bounds compile time, during which the event loop is blocked."""
@@ -16,7 +16,7 @@ MEMORY_BYTES_MAX: Final = 256 * 1024
 _SURROGATE: Final = re.compile("[\ud800-\udfff]")
 _ESCAPE: Final = re.compile(r"\\Q.*?(?:\\E|\Z)|\\.", re.DOTALL)
 
-Matcher: TypeAlias = Callable[[str], bool]
+type Matcher = Callable[[str], bool]
 
 
 class PatternError(ValueError):

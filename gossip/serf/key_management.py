@@ -13,7 +13,7 @@ same key.
 import base64
 import binascii
 from collections.abc import Sequence
-from typing import Final, Protocol, TypeAlias
+from typing import Final, Protocol
 
 import msgspec
 
@@ -134,7 +134,7 @@ class KeyCommand(msgspec.Struct, frozen=True):
     key: bytes
 
 
-RotationMove: TypeAlias = KeyCommand | RotationEnded
+type RotationMove = KeyCommand | RotationEnded
 
 _OPERATIONS: Final = {
     RotationStep.INSTALL: KeyOperation.INSTALL,

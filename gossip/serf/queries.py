@@ -99,7 +99,7 @@ class Queries:
         query = draft_query(name, payload, relay_factor=relay_factor)
         try:
             self._send_query(query, handle, 0.0, now)
-        except (InvalidRequestError, NotAvailableError):
+        except InvalidRequestError, NotAvailableError:
             del self._sinks[handle]
             raise
         return handle
@@ -245,7 +245,7 @@ class Queries:
             return
         try:
             self.send_response(QueryKey(query.ltime, query.query_id), payload, now)
-        except (InvalidRequestError, NotAvailableError):  # a zero timeout, or a member with long tags
+        except InvalidRequestError, NotAvailableError:  # a zero timeout, or a member with long tags
             self._outbox.drop("internal_answer")
 
     def _matches_filters(self, filters: tuple[Filter, ...]) -> bool:

@@ -1,7 +1,6 @@
 """Effects of the SWIM machine."""
 
 import enum
-from typing import TypeAlias
 
 import msgspec
 
@@ -66,4 +65,4 @@ class LeaveEnded(msgspec.Struct, frozen=True, kw_only=True):
     """The leave broadcast finished or timed out."""
 
 
-SwimEffect: TypeAlias = SendPacket | OpenStream | ReplyStream | MemberChanged | JoinEnded | LeaveEnded | LogMessage
+type SwimEffect = SendPacket | OpenStream | ReplyStream | MemberChanged | JoinEnded | LeaveEnded | LogMessage

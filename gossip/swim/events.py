@@ -1,7 +1,5 @@
 """Input events of the SWIM machine."""
 
-from typing import TypeAlias
-
 import msgspec
 
 from gossip.events import StallDetected, StreamFailed, StreamReceived, StreamReplied, Tick
@@ -39,7 +37,7 @@ class UserSent(msgspec.Struct, frozen=True, kw_only=True):
     payload: bytes
 
 
-SwimEvent: TypeAlias = (
+type SwimEvent = (
     Tick
     | PacketReceived
     | StreamReceived

@@ -7,7 +7,7 @@ Over the size limit, the rule that uses the most space loses its oldest case, so
 """
 
 from collections.abc import Hashable, Iterable
-from typing import Final, TypeAlias
+from typing import Final
 
 from node.alerts.rule_engine import Unit, cases_of, cleared_units, raises, unit_of
 from node.alerts.scheduled_runs import schedule_of
@@ -25,7 +25,7 @@ ENDED_MAX: Final = 50
 _FIELDS_BYTES: Final = 200
 """The approximate size of an event without its message."""
 _CRASH_LOOP: Final = SPECS[AlertRule.CRASH_LOOP]
-_Case: TypeAlias = dict[Unit, tuple[NodeEvent, ...]]
+type _Case = dict[Unit, tuple[NodeEvent, ...]]
 
 
 class _CaseQueue:

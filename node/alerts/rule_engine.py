@@ -6,7 +6,7 @@ expires hold times and quiet periods. The result therefore does not depend on wh
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from types import MappingProxyType
-from typing import Final, TypeAlias
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -32,7 +32,7 @@ EVENTS_KEPT_MAX: Final = 100
 SAME_MS: Final = 10_000
 """Reports of a member's failure within this time count as one, since several nodes observe it."""
 
-Unit: TypeAlias = tuple[AllocationId | None, NodeId | None, str]
+type Unit = tuple[AllocationId | None, NodeId | None, str]
 """The unit that is counted separately: a replica, a metric on a node, a run, a domain or a webhook."""
 _NAMING: Final = frozenset(
     {

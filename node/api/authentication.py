@@ -364,7 +364,7 @@ def _password(text: str) -> str:
     """Return the token in a base64 `name:password` (RFC 7617); it may be either part."""
     try:
         name, _, password = base64.b64decode(text, validate=True).decode("ascii").partition(":")
-    except (binascii.Error, UnicodeDecodeError):
+    except binascii.Error, UnicodeDecodeError:
         return ""
     return name if parse_api_token(name) is not None else password
 

@@ -3,7 +3,7 @@
 from collections import Counter
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 import msgspec
 
@@ -44,7 +44,7 @@ from orca.errors import (
 )
 from orca.http import Reply, Request, Response, StreamResponse, Upgrade, error_response
 
-_Match: TypeAlias = tuple[Route, dict[str, str]]
+type _Match = tuple[Route, dict[str, str]]
 _ALLOWED_AFTER_REMOVAL: Final = frozenset({"", "exec"})
 """Actions that a node still serves after its removal from the cluster: reads and exec."""
 

@@ -54,7 +54,7 @@ class PeerClients:
     @asynccontextmanager
     async def client(
         self, node: NodeId, caller: Caller, *, answer_s: float = RESPONSE_TIMEOUT_S
-    ) -> AsyncGenerator[NodeClient, None]:
+    ) -> AsyncGenerator[NodeClient]:
         """Yield a single-request client for `node` that acts as `caller`. Raises NodeUnreachableError."""
         assert self._connect is not None, "callers check `can_forward`"
         member = self._member(node)

@@ -4,7 +4,6 @@ import hashlib
 import os
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import TypeAlias, TypeVar
 
 import msgspec
 
@@ -16,8 +15,7 @@ from orca.errors import UNREADABLE, ConflictError
 from orca.http import Request
 from orca.model.ids import RequestId
 
-S = TypeVar("S", bound=msgspec.Struct)
-DigestKeys: TypeAlias = Callable[[], Awaitable[list[bytes]]]
+type DigestKeys = Callable[[], Awaitable[list[bytes]]]
 
 
 class RequestBinder:
@@ -29,7 +27,7 @@ class RequestBinder:
         self._own_key = os.urandom(32)
         """Stands in while this node has no key of the cluster. Only this node then recognizes a retry."""
 
-    async def bind(self, actor: str, request: Request, values: S, content: bytes) -> S:
+    async def bind[S: msgspec.Struct](self, actor: str, request: Request, values: S, content: bytes) -> S:
         """Return the query or body `values` with that ID. `content` is the JSON body. Raises ConflictError."""
         given: RequestId | None = getattr(values, "request_id", None)
         if not given or len(given) > NAME_MAX or given.startswith(RESERVED_PREFIXES):

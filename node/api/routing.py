@@ -4,7 +4,7 @@ import enum
 import re
 from collections.abc import Awaitable, Callable, Mapping
 from functools import cache
-from typing import Any, Final, Generic, TypeAlias, TypeVar, get_args
+from typing import Any, Final, get_args
 
 import msgspec
 import trio
@@ -12,7 +12,7 @@ import trio
 from node.api.caller import Caller, RevocationWatcher
 from node.api.peer_client import PeerClients
 from node.api.permissions import Permission
-from node.api.request_binding import RequestBinder, S
+from node.api.request_binding import RequestBinder
 from orca.errors import (
     ConflictError,
     InstanceNotFoundError,
@@ -30,10 +30,6 @@ from orca.errors import (
 )
 from orca.http import Reply, Request, Response
 from orca.model.roles_and_ca_states import Author
-
-Q = TypeVar("Q", bound=msgspec.Struct)
-B = TypeVar("B")
-H = TypeVar("H", bound=Callable[..., Awaitable[Any]])
 
 JSON: Final = "application/json"
 JSON_BYTES_MAX: Final = 8 * 2**20
@@ -69,7 +65,7 @@ class NoBody(msgspec.Struct, frozen=True, kw_only=True):
     """The body type of a route without a body."""
 
 
-class Call(Generic[Q, B]):
+class Call[Q: msgspec.Struct, B]:
     """The argument of a handler: the caller and the validated request.
 
     `path` holds the template variables; `body` is decoded for JSON routes. `far` reaches other nodes and is None for a
@@ -98,7 +94,7 @@ class Call(Generic[Q, B]):
         self.subject = subject
         self.binder: RequestBinder | None = None
 
-    async def with_bound_id(self, values: S, content: bytes) -> S:
+    async def with_bound_id[S: msgspec.Struct](self, values: S, content: bytes) -> S:
         """Bind the `request_id` of a change. A handler calls this only if it decodes the body `content` itself."""
         return values if self.binder is None else await self.binder.bind(self.actor, self.request, values, content)
 
@@ -113,8 +109,8 @@ class Call(Generic[Q, B]):
         return self.caller.actor
 
 
-Result: TypeAlias = msgspec.Struct | Reply
-Handler: TypeAlias = Callable[[Call[Any, Any]], Awaitable[Result]]
+type Result = msgspec.Struct | Reply
+type Handler = Callable[[Call[Any, Any]], Awaitable[Result]]
 
 
 class BodyKind(enum.Enum):
@@ -195,7 +191,7 @@ class route:  # noqa: N801 - a decorator
     def __init__(self, method: str, path: str, permission: Permission, **details: Any) -> None:
         self._fields = {"method": method, "path": path, "permission": permission, **details}
 
-    def __call__(self, handler: H) -> H:
+    def __call__[H: Callable[..., Awaitable[Any]]](self, handler: H) -> H:
         """Attach the declaration."""
         vars(handler)["route"] = Route(handler=handler, **(_annotated_fields(handler) | self._fields))
         return handler
@@ -209,7 +205,7 @@ def _annotated_fields(handler: Callable[..., Any]) -> dict[str, Any]:
     fields: dict[str, Any] = {"query": query}
     if body is not NoBody:
         fields |= {"body": BodyKind.JSON, "request": body}
-    if isinstance(reply, type) and issubclass(reply, msgspec.Struct) and not issubclass(reply, Reply):
+    if isinstance(reply, type) and issubclass(reply, msgspec.Struct) and reply not in get_args(Reply.__value__):
         fields["reply"] = reply
     return fields
 
@@ -224,7 +220,7 @@ def routes_of(*endpoints: object) -> tuple[Route, ...]:
     )
 
 
-def decode_query(request: Request, kind: type[Q]) -> Q:
+def decode_query[Q: msgspec.Struct](request: Request, kind: type[Q]) -> Q:
     """Decode the query parameters as `kind`. A tuple field accepts a repeated parameter.
 
     Raises InvalidRequestError for an unknown, missing, duplicate or invalid parameter.
@@ -265,14 +261,14 @@ def is_repeatable(field: msgspec.structs.FieldInfo) -> bool:
     return isinstance(inner, msgspec.inspect.VarTupleType)
 
 
-async def decode_json(content: bytes, kind: type[B]) -> B:
+async def decode_json[B](content: bytes, kind: type[B]) -> B:
     """Decode `content` as `kind`. Raises InvalidRequestError with the location of the error."""
     if len(content) >= THREAD_BYTES_MIN:
         return await trio.to_thread.run_sync(_decode_json, content, kind)
     return _decode_json(content, kind)
 
 
-def _decode_json(content: bytes, kind: type[B]) -> B:
+def _decode_json[B](content: bytes, kind: type[B]) -> B:
     try:
         return msgspec.json.decode(content, type=kind)
     except msgspec.ValidationError as error:

@@ -166,13 +166,13 @@ class Api:
 
 async def _tls_handshake(
     stream: trio.SocketStream, context: ssl.SSLContext
-) -> "trio.SSLStream[trio.SocketStream] | None":
+) -> trio.SSLStream[trio.SocketStream] | None:
     """Perform the TLS handshake. On failure, close `stream` and return None."""
     secured = trio.SSLStream(stream, context, server_side=True, https_compatible=True)
     try:
         with trio.fail_after(HANDSHAKE_S):
             await secured.do_handshake()
-    except (trio.TooSlowError, trio.BrokenResourceError):
+    except trio.TooSlowError, trio.BrokenResourceError:
         await trio.aclose_forcefully(stream)
         return None
     return secured
@@ -191,7 +191,7 @@ async def _reject_over_limit(stream: trio.SocketStream, connections_max: int) ->
             # Drain the request: closing now would reset the connection and discard the response.
             while await stream.receive_some():
                 pass
-    except (trio.BrokenResourceError, trio.ClosedResourceError):
+    except trio.BrokenResourceError, trio.ClosedResourceError:
         pass
     finally:
         await trio.aclose_forcefully(stream)

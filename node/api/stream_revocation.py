@@ -30,7 +30,7 @@ async def _watched(
     content: AbstractAsyncContextManager[AsyncIterator[bytes]],
     standing: RevocationWatcher,
     tell: Callable[[OrcaError], bytes],
-) -> AsyncGenerator[AsyncIterator[bytes], None]:
+) -> AsyncGenerator[AsyncIterator[bytes]]:
     async with content as pieces, trio.open_nursery() as nursery:
         watched = _Watched(pieces, tell)
         nursery.start_soon(watched.watch, standing)

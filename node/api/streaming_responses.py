@@ -3,7 +3,7 @@
 import contextlib
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, aclosing
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 import trio
@@ -15,7 +15,6 @@ KEEP_ALIVE_S: Final = 15.0
 SSE: Final = "text/event-stream"
 NDJSON: Final = "application/x-ndjson"
 KEEP_ALIVE: Final = b": keep-alive\n\n"
-T = TypeVar("T")
 
 
 def sse_message(event: str, body: msgspec.Struct, event_id: int | None = None) -> bytes:
@@ -29,7 +28,7 @@ def error_line(error: OrcaError) -> bytes:
     return msgspec.json.encode(ErrorEnvelope(error=to_body(error))) + b"\n"
 
 
-async def wait_or_keep_alive(wait: Callable[[], Awaitable[T]], said_at: float) -> T | None:
+async def wait_or_keep_alive[T](wait: Callable[[], Awaitable[T]], said_at: float) -> T | None:
     """Return the result of `wait`, or None when a keep-alive is due.
 
     `said_at` is the trio time of the last write to the client, not the start of this wait: `wait` may repeatedly return
@@ -40,7 +39,7 @@ async def wait_or_keep_alive(wait: Callable[[], Awaitable[T]], said_at: float) -
     return None
 
 
-def sse_response(make: Callable[[], AsyncGenerator[bytes, None]]) -> StreamResponse:
+def sse_response(make: Callable[[], AsyncGenerator[bytes]]) -> StreamResponse:
     """Return a stream of server-sent events. An OrcaError becomes its last event, `error`."""
     return sse_stream(_closing(lambda: _with_error_event(make)))
 
@@ -58,12 +57,12 @@ def lines_response(content: AbstractAsyncContextManager[AsyncIterator[bytes]]) -
 
 
 @contextlib.asynccontextmanager
-async def _closing(make: Callable[[], AsyncGenerator[bytes, None]]) -> AsyncGenerator[AsyncIterator[bytes], None]:
+async def _closing(make: Callable[[], AsyncGenerator[bytes]]) -> AsyncGenerator[AsyncIterator[bytes]]:
     async with aclosing(make()) as pieces:
         yield pieces
 
 
-async def _with_error_event(make: Callable[[], AsyncGenerator[bytes, None]]) -> AsyncGenerator[bytes, None]:
+async def _with_error_event(make: Callable[[], AsyncGenerator[bytes]]) -> AsyncGenerator[bytes]:
     try:
         async with aclosing(make()) as pieces:
             async for piece in pieces:

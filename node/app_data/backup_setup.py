@@ -46,7 +46,7 @@ class LocalStorage(Protocol):
     volumes: dict[RuntimeKind, VolumeData]
     binds: VolumeData | None
     snapshots: Snapshots
-    docker: "DockerRuntime | None"
+    docker: DockerRuntime | None
 
 
 class Backups:
@@ -144,7 +144,7 @@ class Backups:
         return lost, [(node.id, node.labels) for node in self._live_nodes()]
 
     @asynccontextmanager
-    async def _open_file(self, item: BackupItem | None) -> AsyncGenerator[AsyncIterator[bytes], None]:
+    async def _open_file(self, item: BackupItem | None) -> AsyncGenerator[AsyncIterator[bytes]]:
         """Stream an encrypted backup of a volume on any node, or of the cluster for None."""
         if item is None:
             async with await self.service.create() as chunks:

@@ -1,7 +1,7 @@
 """Turn lasting problems of replicated data into the events that raise and resolve their alerts. No I/O."""
 
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from node.core.event_identity import EventDraft, truncated
 from orca.model.event import EventKind, NodeEvent, Severity
@@ -22,7 +22,7 @@ class Condition(NamedTuple):
     has_many_causes: bool = False
 
 
-Key: TypeAlias = tuple[ServiceId, Condition]
+type Key = tuple[ServiceId, Condition]
 
 
 class ConditionEvents:

@@ -41,7 +41,7 @@ if TYPE_CHECKING:
 def transfer_context(
     node: NodeContext,
     cluster: ClusterServices,
-    docker: "DockerRuntime | None",
+    docker: DockerRuntime | None,
     volumes: Mapping[RuntimeKind, VolumeData],
     ownership: OwnershipCheck,
 ) -> TransferContext:
@@ -70,7 +70,7 @@ def volume_feature(  # noqa: PLR0913 - a composition root
     cluster: ClusterServices,
     context: TransferContext,
     *,
-    docker: "DockerRuntime | None",
+    docker: DockerRuntime | None,
     ownership: OwnershipCheck,
     restores: RestoreLocks,
     pool: PoolDriver,

@@ -1,12 +1,9 @@
 """Synchronous callbacks by which a lower layer notifies a higher one that is created later. No I/O."""
 
 from collections.abc import Callable
-from typing import Generic, ParamSpec
-
-P = ParamSpec("P")
 
 
-class Hook(Generic[P]):
+class Hook[**P]:
     """Calling it calls every subscriber, in the order of subscription. Subscribers must not block."""
 
     def __init__(self) -> None:

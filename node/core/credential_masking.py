@@ -118,7 +118,7 @@ def ciphertexts_in(specs: Iterable[ServiceSpec]) -> list[str]:
 
 def fits_mask(texts: Sequence[str], patterns: Sequence[str]) -> bool:
     """Return whether `texts` differ from `patterns` at most where those have a mask."""
-    return len(texts) == len(patterns) and all(map(_fits, texts, patterns))
+    return len(texts) == len(patterns) and all(map(_fits, texts, patterns, strict=True))
 
 
 def check_unmasked(specs: Collection[ServiceSpec]) -> None:

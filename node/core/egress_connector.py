@@ -6,14 +6,14 @@ import socket
 import struct
 from collections.abc import Callable
 from ipaddress import ip_address
-from typing import Final, TypeAlias
+from typing import Final
 
 import trio
 
 from node.core.egress_policy import Route
 from orca.model.allowed_hosts import Address, canonical_address
 
-Guard: TypeAlias = Callable[[Address, int, str], str]
+type Guard = Callable[[Address, int, str], str]
 """Takes an address, a port and the name that resolved to it; returns an objection, or an empty string."""
 
 ATTEMPT_S: Final = 3.0

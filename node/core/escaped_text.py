@@ -6,11 +6,11 @@ Programs differ in which characters they escape, and how. So the text is decoded
 import html
 import re
 from collections.abc import Callable, Iterable, Iterator
-from typing import Final, TypeAlias
+from typing import Final
 
 from orca.model.credential_rules import Span
 
-Find: TypeAlias = Callable[[str], Iterable[Span]]
+type Find = Callable[[str], Iterable[Span]]
 
 LAYERS_MAX: Final = 3
 """Such as a URL in a message in a JSON record."""

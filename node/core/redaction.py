@@ -4,7 +4,7 @@ import re
 import unicodedata
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import lru_cache
-from typing import Final, TypeAlias
+from typing import Final
 
 from node.core.escaped_text import decoded_forms, find_through_escapes, merged_spans, unescaped_runs
 from orca.model.credential_rules import Span
@@ -16,7 +16,7 @@ REDACTED: Final = "[redacted]"
 SECRET_CHARACTERS_MIN: Final = 4
 """Shorter values are not redacted, because they would match inside ordinary words."""
 _CUT: Final = "…"
-Redact: TypeAlias = Callable[[str], str]
+type Redact = Callable[[str], str]
 """Removes the values of a replica's secrets from its output."""
 
 _COLOURS: Final = re.compile(r"\x1b\[[0-9;?]{0,20}[@-~]")
@@ -63,7 +63,7 @@ def without_secrets(text: str, secrets: Sequence[str]) -> str:
         if searched.endswith(_CUT):
             yield from _cut_parts(searched.removesuffix(_CUT), parts)
 
-    pieces = []
+    pieces: list[str] = []
     position = 0
     for start, end in merged_spans(find_through_escapes(text, find)):
         pieces += (text[position:start], REDACTED)

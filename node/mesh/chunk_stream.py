@@ -30,7 +30,7 @@ class ChunkStream:
             return await self.frames.receive()
         raise NodeUnreachableError(f"{self.peer} stalled during the transfer")
 
-    async def chunks(self) -> AsyncGenerator[bytes, None]:
+    async def chunks(self) -> AsyncGenerator[bytes]:
         """Yield the frames before the empty one."""
         while chunk := await self.receive():
             yield chunk

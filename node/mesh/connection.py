@@ -68,19 +68,19 @@ class ConnectionWatcher(Protocol):
         """Return the local handler for `purpose`, if any."""
         ...
 
-    def established(self, connection: "Connection") -> None:
+    def established(self, connection: Connection) -> None:
         """Handle a completed HELLO exchange with a peer of a supported release."""
         ...
 
-    def too_old(self, connection: "Connection") -> None:
+    def too_old(self, connection: Connection) -> None:
         """Handle a connection that is about to be closed because of the peer's release."""
         ...
 
-    def measured(self, connection: "Connection") -> None:
+    def measured(self, connection: Connection) -> None:
         """Handle a ping reply."""
         ...
 
-    def retired(self, connection: "Connection") -> None:
+    def retired(self, connection: Connection) -> None:
         """Handle a connection that accepts no new streams."""
         ...
 

@@ -1,7 +1,7 @@
 """Rate and concurrency limits for peers. No I/O."""
 
 from collections import OrderedDict, deque
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from orca.model.units import Instant
 from orca.token_bucket import TokenBucket
@@ -31,10 +31,7 @@ class AddressRates:
         return len(self._buckets)
 
 
-T = TypeVar("T")
-
-
-class PendingConnections(Generic[T]):
+class PendingConnections[T]:
     """A bounded set of unauthenticated connections that no single address can monopolize.
 
     When it is full, the oldest entry of the address with the most entries is evicted. A legitimate handshake takes a

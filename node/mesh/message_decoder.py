@@ -1,17 +1,16 @@
 """Decode typed msgpack messages from peers. No I/O."""
 
 from collections.abc import Callable
-from typing import TypeVar
 
 import msgspec
 
 from orca.errors import UNREADABLE, PeerProtocolError
 from orca.model.ids import NodeId
 
-T = TypeVar("T")
 
-
-def reader(decoder: msgspec.msgpack.Decoder[T], says: str, *, is_secret: bool = False) -> Callable[[bytes, NodeId], T]:
+def reader[T](
+    decoder: msgspec.msgpack.Decoder[T], says: str, *, is_secret: bool = False
+) -> Callable[[bytes, NodeId], T]:
     """Return a function that decodes a payload from a peer, or raises PeerProtocolError.
 
     `says` names the message in the error, as in "invalid message from n-1 (drain request)". With `is_secret`, the error

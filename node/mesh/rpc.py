@@ -4,7 +4,6 @@ import random
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
 from dataclasses import KW_ONLY, dataclass
-from typing import Generic, TypeVar
 
 import msgspec
 import trio
@@ -15,12 +14,9 @@ from node.mesh.stream_purpose import Purpose
 from orca.errors import ErrorBody, NodeUnreachableError, NotAvailableError, OrcaError, from_body, to_body
 from orca.model.ids import NodeId
 
-Request = TypeVar("Request")
-Response = TypeVar("Response")
-
 
 @dataclass(frozen=True)
-class Rpc(Generic[Request, Response]):
+class Rpc[Request, Response]:
     """Client and server of a protocol with msgpack messages. `handle` gets the authenticated sender and its request.
 
     Both sides give up after `timeout_s`. An error of `handle` resets the stream, which carries only its code and
@@ -78,7 +74,7 @@ async def exchange(mesh: Mesh, node: NodeId, purpose: Purpose, request: bytes | 
     raise _timeout_error(node, timeout_s)
 
 
-async def ask_all(
+async def ask_all[Response](
     nodes: Iterable[NodeId],
     ask: Callable[[NodeId], Awaitable[Response]],
     timeout_s: float,
@@ -104,7 +100,7 @@ async def ask_all(
     return responses
 
 
-async def ask_any(
+async def ask_any[Response](
     nodes: Iterable[NodeId], ask: Callable[[NodeId], Awaitable[Response]], describe: Callable[[list[str]], str]
 ) -> tuple[NodeId, Response]:
     """Ask `nodes` one after the other, in random order, and return the first that succeeds with its response.

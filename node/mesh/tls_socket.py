@@ -136,7 +136,7 @@ class TlsPipe:
                 size += count
         except ssl.SSLWantReadError:
             pass
-        except (ssl.SSLZeroReturnError, ssl.SSLEOFError):
+        except ssl.SSLZeroReturnError, ssl.SSLEOFError:
             self._is_over = True
         except OSError as error:
             self._read_error = error

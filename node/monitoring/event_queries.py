@@ -4,7 +4,7 @@ from collections.abc import AsyncGenerator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from functools import partial
-from typing import Final, TypeAlias
+from typing import Final
 
 import msgspec
 import trio
@@ -25,7 +25,7 @@ MERGED_ON_LOOP_MAX: Final = 1000
 POLL_S: Final = 2.0
 """The interval at which a stream checks for new and recovered nodes."""
 BUFFER: Final = 256
-FeedItem: TypeAlias = NodeEvent | NodeSilence
+type FeedItem = NodeEvent | NodeSilence
 
 
 @dataclass(frozen=True)
@@ -127,7 +127,7 @@ class EventQueries:
     @asynccontextmanager
     async def follow_all(
         self, caller: Caller, query: EventsQuery
-    ) -> AsyncGenerator[trio.MemoryReceiveChannel[FeedItem], None]:
+    ) -> AsyncGenerator[trio.MemoryReceiveChannel[FeedItem]]:
         """Stream the events of all nodes, including duplicates, and report nodes that become unreachable."""
         send, receive = trio.open_memory_channel[FeedItem](BUFFER)
         follower = _Follower(self, caller, query, send)

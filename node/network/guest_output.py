@@ -5,6 +5,7 @@ A guest's sockets are the daemon's own, which the kernel's rules do not see. So 
 
 import errno
 from collections.abc import Callable
+from ipaddress import IPv4Address
 from typing import Final
 
 from msgspec.structs import replace
@@ -70,5 +71,5 @@ class HeldGuestOutput:
             raise OSError(errno.ETIMEDOUT, error.message) from error
 
     def _is_inside(self, address: Address) -> bool:
-        found = self._relay.destination(self._caller, address) if address.version == 4 else None
+        found = self._relay.destination(self._caller, address) if isinstance(address, IPv4Address) else None
         return found is not None and found[0].spec.project == self._spec.project

@@ -151,7 +151,7 @@ class PortRestrictions:
         """Return whether the ingress could take `port` over from Docker here, and neither lose nor gain a client."""
         try:
             closed = await self._review([ServedPort(ServiceId("compose/adopted"), port, 4, is_container=True)], 4)
-        except (ConflictError, NotAvailableError):
+        except ConflictError, NotAvailableError:
             return False
         return not closed.get(self._node)
 

@@ -75,7 +75,7 @@ class Network:
         self,
         context: NodeContext,
         cluster: ClusterServices,
-        docker: "DockerRuntime | None",
+        docker: DockerRuntime | None,
         uses: ServiceActivity,
         egress: Egress,
     ) -> None:
@@ -267,7 +267,7 @@ class Network:
             await self.update_proxy()
         return self.discovery is None or await self.discovery.catch_up()
 
-    def _make_discovery(self, docker: "DockerRuntime") -> ServiceDiscovery:
+    def _make_discovery(self, docker: DockerRuntime) -> ServiceDiscovery:
         context, replica, containers = self._context, self._cluster.replica, docker.neighbours
         node, directory = context.identity.node, self._directory
         kernel = self._kernel = Kernel(
@@ -292,7 +292,7 @@ class Network:
         docker.join_network(self)
         return discovery
 
-    def _make_packet_hold(self, docker: "DockerRuntime") -> PacketHold:
+    def _make_packet_hold(self, docker: DockerRuntime) -> PacketHold:
         return PacketHold(
             self._directory,
             lambda: self._cluster.replica.state,

@@ -9,7 +9,7 @@ A confirmation also waits for the writes of other requests. Uploads are therefor
 
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import Final, TypeAlias
+from typing import Final
 
 import trio
 
@@ -20,7 +20,7 @@ from node.proxy.upload_window import PAUSE_MAX_S, WINDOW_BYTES_MIN, UploadSpeeds
 from orca.errors import NotAvailableError, OrcaError
 from orca.model.failover import WriteHold
 
-ConfirmWrites: TypeAlias = Callable[[WriteHold], Awaitable[None]]
+type ConfirmWrites = Callable[[WriteHold], Awaitable[None]]
 """Returns once a standby has everything that was written before the call, which can take minutes.
 
 Raises OrcaError if no standby receives anything for the hold's `timeout_s`. The proxy adds no limit of its own.

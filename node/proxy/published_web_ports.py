@@ -9,7 +9,7 @@ leave that end or that name in doubt.
 import re
 import socket
 from collections.abc import Callable, Sequence
-from typing import Final, TypeAlias
+from typing import Final
 from urllib.parse import quote_from_bytes
 
 import msgspec
@@ -43,7 +43,7 @@ class ForGate(msgspec.Struct, frozen=True, kw_only=True, tag="ForGate"):
     hold: WriteHold | None = None
 
 
-PassToGate: TypeAlias = Callable[[ForGate, Sequence[socket.socket]], None]
+type PassToGate = Callable[[ForGate, Sequence[socket.socket]], None]
 """Takes over the sockets."""
 
 

@@ -4,15 +4,13 @@ import operator
 from bisect import bisect_left
 from collections.abc import Collection, Mapping
 from functools import lru_cache
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
 from node.core.traffic_report import LATENCY_BOUNDS_S
 from node.proxy.path_pattern import path_pattern, representative_path
 from orca.model.ids import ServiceId
-
-_Key = TypeVar("_Key")
 
 BOUNDS_S: Final = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0)
 """The buckets of the Prometheus histogram, which are too wide for percentiles."""
@@ -41,7 +39,7 @@ class ServiceTraffic(msgspec.Struct, kw_only=True):
     failed: int = 0
     stalled: int = 0
     """Attempts that ended without a response after `STALLED_S`, usually because the client gave up."""
-    routes: dict[str, "ServiceTraffic"] = {}
+    routes: dict[str, ServiceTraffic] = {}
     latencies: dict[int, int] = {}
     """Requests by slot of `LATENCY_BOUNDS_S`, including those whose client gave up. Only routes have them."""
     failing_paths: dict[str, int] = {}
@@ -62,11 +60,11 @@ class ServiceTraffic(msgspec.Struct, kw_only=True):
         """The 5xx responses of the replicas and of the proxy."""
         return self.answers[5] + self.failed
 
-    def plus(self, other: "ServiceTraffic") -> "ServiceTraffic":
+    def plus(self, other: ServiceTraffic) -> ServiceTraffic:
         """Return the sum as a new, independent object."""
         return ServiceTraffic(
-            answers=list(map(operator.add, self.answers, other.answers)),
-            buckets=list(map(operator.add, self.buckets, other.buckets)),
+            answers=list(map(operator.add, self.answers, other.answers, strict=True)),
+            buckets=list(map(operator.add, self.buckets, other.buckets, strict=True)),
             seconds=self.seconds + other.seconds,
             failed=self.failed + other.failed,
             stalled=self.stalled + other.stalled,
@@ -82,7 +80,7 @@ class ServiceTraffic(msgspec.Struct, kw_only=True):
         )
 
 
-def _summed(counts: dict[_Key, int], others: dict[_Key, int]) -> dict[_Key, int]:
+def _summed[KeyT, Key](counts: dict[KeyT, int], others: dict[KeyT, int]) -> dict[KeyT, int]:
     total = counts | others
     for key in counts.keys() & others.keys():
         total[key] += counts[key]

@@ -56,7 +56,7 @@ async def inspect_path(path: str) -> PathInfo:
 def _inspect(path: Path) -> PathInfo:
     try:
         info = path.stat()
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return PathInfo()
     except OSError:  # the engine runs as root and may still be able to mount it
         return PathInfo(kind=PathKind.HIDDEN, has_data=True, fingerprint=f"hidden:{_host_id()}")

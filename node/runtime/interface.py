@@ -15,7 +15,7 @@ outlive the node's process and are listed again after a restart; Wasm instances 
 import enum
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager
-from typing import Protocol, TypeAlias, runtime_checkable
+from typing import Protocol, runtime_checkable
 
 import msgspec
 import trio
@@ -49,7 +49,7 @@ class Workload(msgspec.Struct, frozen=True, kw_only=True):
     secrets: dict[str, bytes] = {}
     fence: LeaseEpoch | None = None
     gpus: tuple[str, ...] = ()
-    attachment: "ExecRequest | None" = None
+    attachment: ExecRequest | None = None
 
     @property
     def environment(self) -> dict[str, str]:
@@ -142,10 +142,10 @@ class RuntimeStateChanged(msgspec.Struct, frozen=True, kw_only=True):
     state: RuntimeState
 
 
-RuntimeEvent: TypeAlias = InstanceStarted | InstanceExited | InstanceRemoved | ProcessKilled | RuntimeStateChanged
-Publish: TypeAlias = Callable[[RuntimeEvent], None]
+type RuntimeEvent = InstanceStarted | InstanceExited | InstanceRemoved | ProcessKilled | RuntimeStateChanged
+type Publish = Callable[[RuntimeEvent], None]
 """Receives one event; must not block or raise."""
-Progress: TypeAlias = Callable[[PrepareProgress], None]
+type Progress = Callable[[PrepareProgress], None]
 
 
 class LogStream(enum.Enum):

@@ -19,10 +19,10 @@ class Lines:
     def __len__(self) -> int:
         return len(self.texts)
 
-    def __getitem__(self, part: slice) -> "Lines":
+    def __getitem__(self, part: slice) -> Lines:
         return Lines(self.times_ms[part], self.stderr[part], self.texts[part])
 
-    def extend(self, more: "Lines") -> None:
+    def extend(self, more: Lines) -> None:
         """Append `more`."""
         self.times_ms += more.times_ms
         self.stderr += more.stderr

@@ -16,7 +16,7 @@ class PauseGate:
         self.pauses = 0
 
     @contextmanager
-    def closed(self, allocations: Collection[AllocationId]) -> Generator[None, None, None]:
+    def closed(self, allocations: Collection[AllocationId]) -> Generator[None]:
         """Mark `allocations` as paused during the block."""
         resumed = trio.Event()
         self._resumed |= dict.fromkeys(allocations, resumed)

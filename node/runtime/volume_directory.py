@@ -42,7 +42,7 @@ class VolumeDirectory:
         self._must_exist = must_exist
         self._is_beneath_mount = False
 
-    def beneath_mount(self) -> "VolumeDirectory":
+    def beneath_mount(self) -> VolumeDirectory:
         """Return the directory that a mount at this path hides. Only its copies can be used while that is there."""
         hidden = VolumeDirectory(self.path, must_exist=self._must_exist, is_resolved=True)
         hidden._is_beneath_mount = True
@@ -108,7 +108,7 @@ class VolumeDirectory:
         """Return whether a copy holds anything but placeholders."""
         return self._files_of_copy(transfer, generation).has_data()
 
-    def _files_of_copy(self, transfer: str, generation: str) -> "VolumeDirectory":
+    def _files_of_copy(self, transfer: str, generation: str) -> VolumeDirectory:
         staged = VolumeDirectory(self._in_copies(transfer, generation))
         is_installed = (self._copies() / transfer / _INSTALLED).exists() and not staged.has_data()
         return self if is_installed else staged

@@ -32,7 +32,7 @@ class Fingerprint(msgspec.Struct, frozen=True, kw_only=True):
     is_empty: bool = False
 
     @classmethod
-    def parse(cls, text: str) -> "Fingerprint":
+    def parse(cls, text: str) -> Fingerprint:
         """Read the stored form. Marks that this release does not know are ignored."""
         place, *words = text.split(" ")
         marks = dict(word.partition("=")[::2] for word in words)

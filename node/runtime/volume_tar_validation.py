@@ -19,7 +19,7 @@ _ABOUT: Final = "volume.json"
 
 
 @asynccontextmanager
-async def spooled(pieces: AsyncIterator[bytes], directory: Path | None) -> AsyncGenerator[IO[bytes], None]:
+async def spooled(pieces: AsyncIterator[bytes], directory: Path | None) -> AsyncGenerator[IO[bytes]]:
     """Spool `pieces` to an anonymous file in `directory`, validate it and yield it.
 
     Raises InvalidRequestError if it is invalid, or RuntimeFailedError for any OSError, including one from the block.

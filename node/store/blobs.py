@@ -153,7 +153,7 @@ def _translated(path: Path) -> Iterator[None]:
         raise NotAvailableError(f"cannot store {path}: {error.strerror}") from error
 
 
-async def _chunks(source: bytes | AsyncIterable[bytes]) -> AsyncGenerator[bytes, None]:
+async def _chunks(source: bytes | AsyncIterable[bytes]) -> AsyncGenerator[bytes]:
     if isinstance(source, bytes):
         for start in range(0, len(source), _CHUNK_BYTES):
             yield source[start : start + _CHUNK_BYTES]
@@ -162,7 +162,7 @@ async def _chunks(source: bytes | AsyncIterable[bytes]) -> AsyncGenerator[bytes,
         yield chunk
 
 
-def _write(file: BinaryIO, piece: bytes, hasher: "hashlib._Hash") -> None:
+def _write(file: BinaryIO, piece: bytes, hasher: hashlib._Hash) -> None:
     hasher.update(piece)
     rest = memoryview(piece)
     while rest:

@@ -20,7 +20,7 @@ class DataDirectory:
         self._lock_fd: int | None = lock_fd
 
     @classmethod
-    def open(cls, path: Path) -> "DataDirectory":
+    def open(cls, path: Path) -> DataDirectory:
         """Create the directory if needed, make it private and lock it.
 
         Raises `DataDirectoryLockedError` if another process holds it, or `InvalidConfigError` if it is inaccessible,
@@ -66,7 +66,7 @@ class DataDirectory:
             os.close(self._lock_fd)
             self._lock_fd = None
 
-    def __enter__(self) -> "DataDirectory":
+    def __enter__(self) -> DataDirectory:
         return self
 
     def __exit__(

@@ -88,7 +88,7 @@ def _content(entry: Entry) -> dict[str, Any]:
         if entry.kind is EntryKind.MEMBERSHIP:
             return {"kind": "membership", "membership": msgspec.to_builtins(decode_membership(entry.payload))}
         return {"kind": "command", "command": msgspec.to_builtins(decode_command(entry.payload))}
-    except (ValueError, OrcaError):
+    except ValueError, OrcaError:
         return {"kind": "bytes", "base64": b64encode(entry.payload).decode()}
 
 

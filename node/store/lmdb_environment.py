@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from types import TracebackType
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import lmdb
 import msgspec
@@ -28,8 +28,6 @@ from orca.errors import (
     StoreFullError,
 )
 from orca.model.units import format_bytes
-
-T = TypeVar("T")
 
 MAP_BYTES_DEFAULT: Final = 2**30
 MAP_BYTES_MIN: Final = 2**19
@@ -78,7 +76,7 @@ class Environment:
         self._writer: WriterThread[WriteView] = WriterThread(self._commit, queue_max=QUEUE_MAX, group_max=GROUP_MAX)
 
     @classmethod
-    def open(cls, directory: DataDirectory, *, map_bytes_max: int = MAP_BYTES_DEFAULT) -> "Environment":
+    def open(cls, directory: DataDirectory, *, map_bytes_max: int = MAP_BYTES_DEFAULT) -> Environment:
         """Open the store in `directory`, creating it if needed. Blocks.
 
         `map_bytes_max` limits the size of the sparse file; a store that is already larger keeps its size. Raises
@@ -107,7 +105,7 @@ class Environment:
         integrity_check.make_files_private(store_path)
         return cls(data_path, environment, handles, max(map_bytes_max, environment.info()["map_size"]))
 
-    def read(self, reader: Callable[[ReadView], T]) -> T:
+    def read[T](self, reader: Callable[[ReadView], T]) -> T:
         """Call `reader` on a consistent snapshot and return its result. Thread-safe, but blocking, so keep it short.
 
         The view is valid only inside `reader`.
@@ -123,7 +121,7 @@ class Environment:
             with self._gate:
                 self._readers -= 1
 
-    async def write(self, change: Callable[[WriteView], T]) -> T:
+    async def write[T](self, change: Callable[[WriteView], T]) -> T:
         """Apply `change` durably and return its result.
 
         `change` runs on the writer thread, possibly twice, and must touch only its view. If it raises, the exception
@@ -134,7 +132,7 @@ class Environment:
         async with self._slots:
             return await self._writer.submit(change)
 
-    def write_blocking(self, change: Callable[[WriteView], T], timeout_s: float = 60.0) -> T:
+    def write_blocking[T](self, change: Callable[[WriteView], T], timeout_s: float = 60.0) -> T:
         """Like `write`, for worker threads or before the event loop starts.
 
         Raises `StoreStalledError` if the write is not confirmed within `timeout_s`.
@@ -162,7 +160,7 @@ class Environment:
             # Otherwise the writer still uses the map, which stays open until exit.
             self._lmdb.close()
 
-    def __enter__(self) -> "Environment":
+    def __enter__(self) -> Environment:
         return self
 
     def __exit__(

@@ -20,7 +20,7 @@ import stat
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -48,8 +48,6 @@ from node.store.raft_log_records import (
 from orca.atomic_files import sync_directory
 from orca.errors import UNREADABLE, StoreCorruptError, StoreFullError
 from orca.model.ids import LogIndex, Term
-
-T = TypeVar("T")
 
 ENTRIES_PER_RECORD: Final = 1024
 ID_BYTES: Final = 16
@@ -111,14 +109,14 @@ class LogFile:
         self._broken: StoreCorruptError | None = None
 
     @classmethod
-    def create(cls, path: Path, file_id: bytes, loaded: LoadedLog) -> "LogFile":
+    def create(cls, path: Path, file_id: bytes, loaded: LoadedLog) -> LogFile:
         """Create a file holding `loaded`, replacing any file at `path`. Raises StoreFullError."""
         file = cls(path, file_id)
         file.rewrite(loaded)
         return file
 
     @classmethod
-    def open(cls, path: Path, file_id: bytes) -> "LogFile":
+    def open(cls, path: Path, file_id: bytes) -> LogFile:
         """Open and verify the file at `path`. Raises StoreCorruptError."""
         file = cls(path, file_id)
         file._check_path()
@@ -418,7 +416,7 @@ class _Reader:
                 f"supports up to {VERSION}: it was written by a newer version of Orca; start that version"
             )
 
-    def _decode(self, decoder: "msgspec.msgpack.Decoder[T]", body: bytes, place: int) -> T:
+    def _decode[T](self, decoder: msgspec.msgpack.Decoder[T], body: bytes, place: int) -> T:
         try:
             return decoder.decode(body)
         except UNREADABLE as error:

@@ -61,7 +61,7 @@ class FileLogStore:
         self._writer: WriterThread[LogFile] = WriterThread(self._perform, queue_max=64, group_max=1, name="log-writer")
 
     @classmethod
-    def open(cls, environment: Environment) -> "FileLogStore":
+    def open(cls, environment: Environment) -> FileLogStore:
         """Open the log that belongs to `environment`, creating an empty one for a new store.
 
         Raises `StoreCorruptError` if it is corrupt or from another node, or `StoreFullError` if it cannot be created.
@@ -122,7 +122,7 @@ class FileLogStore:
         if self._writer.close(_CLOSE_S):
             self._file.close()
 
-    def __enter__(self) -> "FileLogStore":
+    def __enter__(self) -> FileLogStore:
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -203,7 +203,7 @@ class FileLogStore:
     def _has_space(self) -> bool:
         try:
             self._file.check_space()
-        except (StoreFullError, StoreCorruptError):
+        except StoreFullError, StoreCorruptError:
             return False
         return not self._is_at_limit
 

@@ -39,7 +39,7 @@ Handles = Mapping[Database, "lmdb._Database"]  # noqa: SLF001 - the binding has 
 class ReadView:
     """A consistent snapshot of the store, valid only inside the function that receives it."""
 
-    def __init__(self, transaction: "lmdb.Transaction[bytes]", handles: Handles) -> None:
+    def __init__(self, transaction: lmdb.Transaction[bytes], handles: Handles) -> None:
         self._transaction = transaction
         self._handles = handles
 
@@ -99,7 +99,7 @@ class ReadView:
 class WriteView(ReadView):
     """A read-write transaction, which sees its own changes."""
 
-    def __init__(self, transaction: "lmdb.Transaction[bytes]", handles: Handles) -> None:
+    def __init__(self, transaction: lmdb.Transaction[bytes], handles: Handles) -> None:
         super().__init__(transaction, handles)
         self._puts = 0
         self._put_bytes = 0

@@ -5,20 +5,17 @@ import threading
 import time
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Any, Generic, TypeAlias, TypeVar
+from typing import Any
 
 import trio
 
 from orca.errors import NotAvailableError, StoreStalledError
 
-V = TypeVar("V")
-T = TypeVar("T")
-
-Done: TypeAlias = Callable[[Any, Exception | None], None]
+type Done = Callable[[Any, Exception | None], None]
 """Receives the change's result or error; called once, on the writer thread."""
 
 
-class Job(Generic[V]):
+class Job[V]:
     """A queued write: a function to apply to the writer's target, and its completion callback."""
 
     def __init__(self, change: Callable[[V], Any], done: Done) -> None:
@@ -39,7 +36,7 @@ class _Outcome:
         return self.value
 
 
-class WriterThread(Generic[V]):
+class WriterThread[V]:
     """Passes queued jobs to `commit` in order, in groups of at most `group_max`.
 
     `commit` must complete every job in its group before returning. At most `queue_max` jobs wait. The thread blocks on
@@ -61,7 +58,7 @@ class WriterThread(Generic[V]):
         self._thread = threading.Thread(target=self._run, name=name, daemon=True)
         self._thread.start()
 
-    async def submit(self, change: Callable[[V], T]) -> T:
+    async def submit[T](self, change: Callable[[V], T]) -> T:
         """Commit `change` and return its result. Raises its exception, or `NotAvailableError` like `put`.
 
         After cancellation the change may or may not be applied.
@@ -80,7 +77,7 @@ class WriterThread(Generic[V]):
         value: T = end.unwrap()
         return value
 
-    def submit_blocking(self, change: Callable[[V], T], timeout_s: float, place: str) -> T:
+    def submit_blocking[T](self, change: Callable[[V], T], timeout_s: float, place: str) -> T:
         """Like `submit`, for worker threads or before the event loop starts.
 
         Raises `StoreStalledError` naming `place` if the write is not confirmed within `timeout_s`.

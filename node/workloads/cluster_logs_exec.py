@@ -90,7 +90,7 @@ class ClusterReplicas:
         return self._current_logs(caller, query)
 
     @asynccontextmanager
-    async def _current_logs(self, caller: Caller, query: LogsQuery) -> AsyncGenerator[AsyncIterator[LogRecord], None]:
+    async def _current_logs(self, caller: Caller, query: LogsQuery) -> AsyncGenerator[AsyncIterator[LogRecord]]:
         selection = _selection(caller, query)
         if query.project is not None and caller.can_access(query.project):
             selection = msgspec.structs.replace(selection, projects=(query.project,))
@@ -173,10 +173,10 @@ class ClusterReplicas:
     @asynccontextmanager
     async def _redacted(
         self, own: AbstractAsyncContextManager[AsyncIterator[LogRecord]]
-    ) -> AsyncGenerator[AsyncIterator[LogRecord], None]:
+    ) -> AsyncGenerator[AsyncIterator[LogRecord]]:
         """Each node redacts its own replicas: only it knows their secrets, and a worker can decrypt no others."""
 
-        async def lines(records: AsyncIterator[LogRecord]) -> AsyncGenerator[LogRecord, None]:
+        async def lines(records: AsyncIterator[LogRecord]) -> AsyncGenerator[LogRecord]:
             known: dict[AllocationId, Redact] = {}
             async for one in records:
                 if one.allocation not in known:

@@ -8,7 +8,7 @@ import trio
 from orca.model.core_api_view import LogRecord
 
 
-async def merge_logs(readers: list[trio.MemoryReceiveChannel[LogRecord]]) -> AsyncGenerator[LogRecord, None]:
+async def merge_logs(readers: list[trio.MemoryReceiveChannel[LogRecord]]) -> AsyncGenerator[LogRecord]:
     """Yield the lines of all `readers` by timestamp, preserving the order within each reader."""
     heap: list[tuple[int, int, LogRecord]] = []
     for number in range(len(readers)):

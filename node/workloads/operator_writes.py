@@ -45,7 +45,7 @@ class OperatorWrites:
     confirm_writes: ConfirmWrites
 
     @classmethod
-    def begin(cls, state: ClusterState, allocation: AllocationId, confirm_writes: ConfirmWrites) -> "OperatorWrites":
+    def begin(cls, state: ClusterState, allocation: AllocationId, confirm_writes: ConfirmWrites) -> OperatorWrites:
         """Call this before the first write, so that no later owner can confirm what went to an earlier one."""
         placed = state.allocations.get(allocation)
         is_stopping = placed is not None and placed.desired is not DesiredStatus.RUNNING

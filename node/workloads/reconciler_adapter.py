@@ -42,7 +42,12 @@ class AssignmentTracker:
         mine, is_trusted = list(state.allocation_table.of_node(self._node).values()), state.revision > 0
         known = self._known
         is_alike = known is not None and is_trusted is self._was_trusted and len(known) == len(mine)
-        if known is not None and is_alike and permits == self._permits and all(map(operator.is_, known, mine)):
+        if (
+            known is not None
+            and is_alike
+            and permits == self._permits
+            and all(map(operator.is_, known, mine, strict=True))
+        ):
             return None
         self._known, self._permits, self._was_trusted = mine, permits, is_trusted
         assignments = tuple(

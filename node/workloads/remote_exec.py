@@ -16,7 +16,7 @@ from orca.model.ids import AllocationId, NodeId
 @asynccontextmanager
 async def remote_exec(
     peers: PeerClients, node: NodeId, caller: Caller, allocation: AllocationId, request: ExecRequest
-) -> AsyncGenerator[ExecSession, None]:
+) -> AsyncGenerator[ExecSession]:
     """Open an exec session on `node`. Raises NodeUnreachableError with the age of its last contact."""
     try:
         async with peers.client(node, caller) as client, _open(client, allocation, request) as channel:

@@ -1,7 +1,6 @@
 """Mark replicas on unresponsive nodes with the age of their last known status. No I/O."""
 
 from collections.abc import Iterable, Mapping
-from typing import TypeVar
 
 import msgspec
 
@@ -10,8 +9,6 @@ from orca.model.allocation import DesiredStatus
 from orca.model.core_api_view import AllocationView, ServicesReply, ServiceView, StatusReply
 from orca.model.ids import NodeId
 from orca.model.member_view import MemberState, MemberView
-
-R = TypeVar("R", StatusReply, ServicesReply)
 
 
 class NodeLiveness(msgspec.Struct, frozen=True):
@@ -68,7 +65,7 @@ def mark_services(services: tuple[ServiceView, ...], nodes: Mapping[NodeId, Node
     )
 
 
-def seen_by(caller: Caller, members: Iterable[MemberView], reply: R) -> R:
+def seen_by[R: (StatusReply, ServicesReply)](caller: Caller, members: Iterable[MemberView], reply: R) -> R:
     """Return `reply` with only the projects that `caller` may see, and with stale replicas marked."""
     kept = tuple(one for one in reply.services if caller.can_access(one.project))
     failover = tuple(one for one in reply.failover if caller.can_access(one.project))

@@ -7,14 +7,13 @@ import zlib
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import IO, Final, Protocol, TypeVar
+from typing import IO, Final, Protocol
 
 import pyrage
 
 from orca.backup.recovery_key import identity_in
 from orca.errors import UNREADABLE, ForbiddenError, InvalidRequestError, OrcaError
 
-T = TypeVar("T")
 CHUNK_BYTES: Final = 64 * 1024
 _OTHER_COPY: Final = "use another copy of the backup"
 
@@ -110,7 +109,7 @@ class _Guarded:
 
 
 @contextmanager
-def open_encrypted(path: Path, key: str) -> "Iterator[DecryptedStream]":
+def open_encrypted(path: Path, key: str) -> Iterator[DecryptedStream]:
     """Open `path` for decryption with the recovery key `key`. Raises InvalidRequestError if it is unreadable."""
     identity = identity_in(key)
     try:
@@ -136,7 +135,7 @@ class _Pipe:
 class DecryptedStream:
     """Decrypted stream of an age file. A background thread decrypts into a pipe."""
 
-    def __init__(self, file: IO[bytes], identity: "pyrage.x25519.Identity", name: str) -> None:
+    def __init__(self, file: IO[bytes], identity: pyrage.x25519.Identity, name: str) -> None:
         self._source = _Watched(file)
         self._identity = identity
         self._name = name
@@ -145,7 +144,7 @@ class DecryptedStream:
         self.stream = os.fdopen(reader, "rb")
         self._thread = threading.Thread(target=self._open, name="backup-reader", daemon=True)
 
-    def __enter__(self) -> "DecryptedStream":
+    def __enter__(self) -> DecryptedStream:
         self._thread.start()
         return self
 
@@ -163,7 +162,7 @@ class DecryptedStream:
         finally:
             os.close(self._writer)
 
-    def check(self, read: Callable[[], T]) -> T:
+    def check[T](self, read: Callable[[], T]) -> T:
         """Return the result of `read`. A decryption error takes precedence over its errors."""
         made: T | InvalidRequestError
         try:

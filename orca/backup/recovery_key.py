@@ -27,7 +27,7 @@ def recipient_of(text: str) -> str:
     return str(identity_in(text).to_public())
 
 
-def identity_in(text: str) -> "pyrage.x25519.Identity":
+def identity_in(text: str) -> pyrage.x25519.Identity:
     """Parse the private key in `text`. Raises InvalidRequestError."""
     found = _SECRET.findall(text.upper())
     if len(found) != 1:

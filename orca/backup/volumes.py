@@ -32,7 +32,7 @@ def is_of_volume(path: Path, key: str) -> bool:
         with open_encrypted(path, key) as plain, tarfile.open(fileobj=plain.stream, mode="r|gz") as tar:
             first = tar.next()
             return first is not None and first.name == ABOUT
-    except (OrcaError, tarfile.TarError, EOFError):
+    except OrcaError, tarfile.TarError, EOFError:
         return False
 
 
@@ -42,7 +42,7 @@ def read_volume(path: Path, key: str) -> VolumeContents:
         return plain.check(lambda: _read(plain.stream, str(path)))
 
 
-def packed_files(path: Path, key: str) -> Generator[bytes, None, None]:
+def packed_files(path: Path, key: str) -> Generator[bytes]:
     """Yield the decrypted, still gzipped tar. Raises like `read_backup`, possibly after the last chunk."""
     with open_encrypted(path, key) as plain:
         while piece := plain.stream.read(CHUNK_BYTES):

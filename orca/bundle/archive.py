@@ -65,5 +65,5 @@ def is_intact(path: Path) -> bool:
             while content.read(_READ_BYTES):
                 pass
             return content.tell() > 0
-    except (OSError, EOFError, zlib.error):
+    except OSError, EOFError, zlib.error:
         return False

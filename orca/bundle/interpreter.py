@@ -5,10 +5,10 @@ import io
 import json
 import os
 import re
-import sys
 import tarfile
 import zipfile
 from collections.abc import Iterator
+from compression import zstd
 from pathlib import Path
 from typing import Final
 from urllib.parse import unquote, urlsplit
@@ -16,26 +16,20 @@ from urllib.parse import unquote, urlsplit
 import requests
 
 from orca.bundle.archive import Archive
-from orca.bundle.lock import NODE_PLATFORMS, PYTHON, SITE_PACKAGES, Pins
+from orca.bundle.lock import NODE_PLATFORMS, PYTHON, SITE_PACKAGES, Pins, python_of
 from orca.errors import NotAvailableError
 from orca.host_trust import trust_host_authorities
-
-if sys.version_info >= (3, 14):
-    from compression import zstd
-else:
-    from backports import zstd
 
 _MIRROR_VARIABLE: Final = "CONDA_CHANNEL_ALIAS"
 """Conda reads the address of a mirror from the same variable."""
 _CHANNELS: Final = "https://conda.anaconda.org"
 _MIRROR_HINT: Final = f"check the connection, or set ${_MIRROR_VARIABLE} to a mirror that has conda-forge"
 _SILENCE_S: Final = 180
-_PROGRAM: Final = f"bin/python{PYTHON}"
-_NEEDED: Final = re.compile(rf"lib/lib[^/]+(\.so\.[\d.]+|\.dylib)|lib/python{PYTHON}/.+")
+_NEEDED: Final = re.compile(r"lib/lib[^/]+(\.so\.[\d.]+|\.dylib)|lib/python3\.\d\d/.+")
 _UNUSED: Final = re.compile(
     r"lib/lib(python|atomic|itm|quadmath|icu(io|test|tu))[^/]*"
-    rf"|lib/python{PYTHON}/(idlelib|tkinter|turtledemo|ensurepip|test|pydoc_data|config-[^/]+|site-packages)/.+"
-    rf"|lib/python{PYTHON}/lib-dynload/(_tkinter|_test|_curses|readline|xx)[^/]+"
+    r"|lib/python3\.\d\d/(idlelib|tkinter|turtledemo|ensurepip|test|pydoc_data|config-[^/]+|site-packages)/.+"
+    r"|lib/python3\.\d\d/lib-dynload/(_tkinter|_test|_curses|readline|xx)[^/]+"
     r"|.*/__pycache__/.+"
 )
 _INSTALLED_PREFIX: Final = b"/opt/orca-releases"
@@ -51,6 +45,8 @@ def add_interpreter(platform: str, pins: Pins, archive: Archive) -> None:
     # Like a virtual environment, a release must not import what its user has installed for another Python.
     archive.add("pyvenv.cfg", b"include-system-site-packages = false\n")
     archive.add(f"{SITE_PACKAGES}/sitecustomize.py", Path(__file__).with_name("host_certificates.py").read_bytes())
+    if python_of(platform) != PYTHON:  # the other parts are the same for all platforms
+        archive.add_link(f"lib/python{python_of(platform)}/site-packages", f"../python{PYTHON}/site-packages")
 
 
 def _add_package(platform: str, name: str, package: zipfile.ZipFile, archive: Archive) -> None:
@@ -64,7 +60,7 @@ def _add_package(platform: str, name: str, package: zipfile.ZipFile, archive: Ar
 
     for entry, content in _entries(package, f"pkg-{name}.tar.zst"):
         _add_licence(name, entry, content, archive)
-        is_program = entry.name == _PROGRAM
+        is_program = entry.name == f"bin/python{python_of(platform)}"
         if not (is_program or _NEEDED.fullmatch(entry.name)) or _UNUSED.fullmatch(entry.name):
             continue
         if entry.issym():

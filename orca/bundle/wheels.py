@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from orca.bundle.archive import Archive
-from orca.bundle.lock import GLIBC_MINOR, PYTHON, SITE_PACKAGES, Pins
+from orca.bundle.lock import GLIBC_MINOR, SITE_PACKAGES, Pins, python_of
 from orca.errors import NotAvailableError
 
 _PROCESSORS: Final = {"linux-64": "x86_64", "linux-aarch64": "aarch64"}
@@ -41,7 +41,7 @@ def target_options(platform: str) -> list[str]:
         tags = [f"{name}_{_PROCESSORS[platform]}" for name in (*names, "manylinux2014")]
     else:
         tags = ["macosx_15_0_arm64"]
-    return ["--only-binary=:all:", f"--python-version={PYTHON}", *(f"--platform={tag}" for tag in tags)]
+    return ["--only-binary=:all:", f"--python-version={python_of(platform)}", *(f"--platform={tag}" for tag in tags)]
 
 
 def run_pip(pins: Pins, *arguments: str, variables: Mapping[str, str] | None = None) -> None:

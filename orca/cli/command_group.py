@@ -6,7 +6,7 @@ belong. Mistakes in the subcommand, its arguments or a sibling's option have the
 """
 
 from collections.abc import Callable, Iterator, Sequence
-from typing import TYPE_CHECKING, Any, Final, NoReturn, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 import asyncclick as click
 
@@ -15,7 +15,6 @@ from orca.cli.parser_and_dispatch import CONTEXT_SETTINGS, Command, global_optio
 if TYPE_CHECKING:
     from asyncclick.shell_completion import CompletionItem
 
-_Function = TypeVar("_Function", bound=Callable[..., Any])
 _REMOVE: Final = ("rm", "revoke", "logout", "uninstall", "unshare", "release")
 SYNONYMS: Final = {
     "ls": ("status", "show"),
@@ -50,7 +49,7 @@ def non_empty(ctx: click.Context, param: click.Parameter, value: str) -> str:
     return value
 
 
-def _outermost_group(ctx: click.Context) -> "CommandGroup":
+def _outermost_group(ctx: click.Context) -> CommandGroup:
     while ctx.parent is not None and isinstance(ctx.parent.command, CommandGroup):
         ctx = ctx.parent
     assert isinstance(ctx.command, CommandGroup), "a subcommand's context has its group's as a parent"
@@ -95,17 +94,19 @@ class CommandGroup(click.Group):
         self.default = default
         self.fallback = fallback
 
-    def subcommand(self, name: str, *params: click.Parameter, **settings: Any) -> Callable[[_Function], _Function]:
+    def subcommand[Function: Callable[..., Any]](
+        self, name: str, *params: click.Parameter, **settings: Any
+    ) -> Callable[[Function], Function]:
         """Register a function as a subcommand. Its docstring is the help. See `Command` for the settings."""
 
-        def decorate(function: _Function) -> _Function:
+        def decorate(function: Function) -> Function:
             command = _Subcommand(f"{self.path} {name}", function, params, function.__doc__ or "", **settings)
             self.add_command(command)
             return function
 
         return decorate
 
-    def subgroup(self, name: str, description: str, *, default: str = "") -> "CommandGroup":
+    def subgroup(self, name: str, description: str, *, default: str = "") -> CommandGroup:
         """Add a subcommand that has subcommands of its own."""
         group = CommandGroup(f"{self.path} {name}", more=description, default=default)
         self.add_command(group)
@@ -174,7 +175,7 @@ class CommandGroup(click.Group):
         ctx._protected_args, ctx.args = ([name], args) if name else ([], [])  # noqa: SLF001 - as the base class does
         return ctx.args
 
-    def shell_complete(self, ctx: click.Context, incomplete: str) -> "list[CompletionItem]":
+    def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
         """Complete a subcommand, or an option of the default one."""
         if incomplete.startswith("-") and self.default:
             return self.commands[self.default].shell_complete(ctx, incomplete)

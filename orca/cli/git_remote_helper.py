@@ -74,7 +74,7 @@ class Relay:
 
 
 @asynccontextmanager
-async def _chunks(answer: HttpStream, held: AsyncExitStack) -> AsyncGenerator[AsyncIterator[bytes], None]:
+async def _chunks(answer: HttpStream, held: AsyncExitStack) -> AsyncGenerator[AsyncIterator[bytes]]:
     async with held:
         yield answer.chunks()
 

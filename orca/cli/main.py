@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from orca.cli.subcommands import full_help_text, help_text
 from orca.version import VERSION
 
-_HELP: "tuple[list[str], ...]" = ([], ["--help"], ["-h"])
+_HELP: tuple[list[str], ...] = ([], ["--help"], ["-h"])
 
 
 def main() -> None:

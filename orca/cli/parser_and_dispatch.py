@@ -40,9 +40,9 @@ class Session(NamedTuple):
     """Each flag that the user gave in its older spelling, as (standard, older)."""
     context: str = ""
     """The value of `--context`. After `in_context`, the saved context in use, if there is one."""
-    failover: "ContextFailover | None" = None
+    failover: ContextFailover | None = None
 
-    def in_context(self) -> "Session":
+    def in_context(self) -> Session:
         """Return the session with the address and credentials of the selected context. Flags take precedence."""
         from orca.client.contexts import ContextStore, select_context
 
@@ -59,7 +59,7 @@ class Session(NamedTuple):
         """Return `flag` as the user spelled it."""
         return dict(self.aliases).get(flag, flag)
 
-    def address(self, timeout_s: float = 30.0, *, is_about_node: bool = False) -> "NodeAddress":
+    def address(self, timeout_s: float = 30.0, *, is_about_node: bool = False) -> NodeAddress:
         """Return the selected node. For a context, blocks until a working one is found. Raises OrcaError.
 
         A command that changes the connected node itself sets `is_about_node`, so that it never hits a substitute.
@@ -78,9 +78,7 @@ class Session(NamedTuple):
         return self.failover.choose(self.credentials(), timeout_s)
 
     @asynccontextmanager
-    async def client(
-        self, *, timeout_s: float = 30.0, is_about_node: bool = False
-    ) -> "AsyncGenerator[NodeClient, None]":
+    async def client(self, *, timeout_s: float = 30.0, is_about_node: bool = False) -> AsyncGenerator[NodeClient]:
         """Open a client for the node that `address` selects."""
         import trio
 
@@ -91,13 +89,13 @@ class Session(NamedTuple):
         async with open_client(address, timeout_s=timeout_s, credentials=self.credentials()) as client:
             yield client
 
-    def reads(self, *, timeout_s: float = 30.0) -> "NodeReads":
+    def reads(self, *, timeout_s: float = 30.0) -> NodeReads:
         """Return a blocking read-only client, which needs no event loop. `timeout_s` applies to each response."""
         from orca.client import plain_reads
 
         return plain_reads(self.address(timeout_s), timeout_s=timeout_s, credentials=self.credentials())
 
-    def credentials(self) -> "Credentials":
+    def credentials(self) -> Credentials:
         """Return the API token and the CA used to verify the node."""
         from orca.client import find_credentials
 

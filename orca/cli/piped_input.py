@@ -53,7 +53,7 @@ def has_unread_input(*, may_come_later: bool = False) -> bool:
         if not select.select([descriptor], [], [], 0)[0]:
             return may_come_later and stat.S_ISFIFO(status.st_mode)
         return any(fcntl.ioctl(descriptor, termios.FIONREAD, bytes(4)))
-    except (AttributeError, OSError, ValueError):  # there is no standard input
+    except AttributeError, OSError, ValueError:  # there is no standard input
         return False
 
 

@@ -104,7 +104,7 @@ def _shell_address(session: Session) -> str:
         raise SystemExit(report_error(error, session.console)) from error
 
 
-def _interact(session: Session, shell: "Shell") -> int:
+def _interact(session: Session, shell: Shell) -> int:
     from orca.repl.prompt import Prompt
 
     prompt = Prompt(shell, complete, history=_history(session))
@@ -125,7 +125,7 @@ def _run(words: Sequence[str]) -> int:
     return run(words)
 
 
-def fetch_cluster_state(session: Session, address: str) -> "ClusterCache":
+def fetch_cluster_state(session: Session, address: str) -> ClusterCache:
     """Fetch the cluster state from `address`. Raises OrcaError if there is no response in time."""
     from msgspec.structs import replace
 
@@ -141,7 +141,7 @@ def fetch_cluster_state(session: Session, address: str) -> "ClusterCache":
     return replace(known, apis=saved if node.ssh else {**known.apis, **saved})
 
 
-def _fetch_alerts(session: Session, address: str) -> "ClusterCache":
+def _fetch_alerts(session: Session, address: str) -> ClusterCache:
     from orca.client import parse_address, plain_reads
     from orca.repl.cluster_cache import fetch_alert_count
 
@@ -175,7 +175,7 @@ def _help_of(words: Sequence[str]) -> str:
     return command.get_help(context)
 
 
-def complete(words: Sequence[str], begun: str, known: "ClusterCache") -> Iterable[tuple[str, str]]:
+def complete(words: Sequence[str], begun: str, known: ClusterCache) -> Iterable[tuple[str, str]]:
     """Return completions and their help for `begun` after `words`, without contacting a node."""
     from asyncclick.shell_completion import ShellComplete
 

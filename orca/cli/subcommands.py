@@ -208,7 +208,7 @@ EXIT_CODES = (
 )
 
 
-def standard_form(words: "Sequence[str]") -> list[str]:
+def standard_form(words: Sequence[str]) -> list[str]:
     """Return the command line `words` with the standard name of its command."""
     first, *rest = words
     if first in {"service", "services"} and rest and ALIASES.get(rest[0], rest[0]) in _SERVICE_COMMANDS:
@@ -216,7 +216,7 @@ def standard_form(words: "Sequence[str]") -> list[str]:
     return [ALIASES.get(first, first), *rest]
 
 
-def is_read_only(words: "Sequence[str]") -> bool:
+def is_read_only(words: Sequence[str]) -> bool:
     """Return whether the command line `words` is read-only."""
     words = standard_form(words)
     return words[0] in READ_ONLY_COMMANDS or " ".join(words[:2]) in READ_ONLY_FORMS

@@ -167,7 +167,7 @@ def _check_unit_name(unit_name: str | None, *, is_installed: bool) -> None:
 
 
 def _run(
-    session: Session, config: "NodeConfig", join: "JoinOptions | None" = None, restore: "RestoreOptions | None" = None
+    session: Session, config: NodeConfig, join: JoinOptions | None = None, restore: RestoreOptions | None = None
 ) -> int:
     """Run the node in this process and return its exit code."""
     # The node's modules create about 100,000 objects that live as long as the process. Collections during the import
@@ -214,7 +214,7 @@ def _install(
     session: Session,
     values: dict[str, Any],
     unit_name: str | None,
-    prepare: "Callable[[NodeConfig], Awaitable[None]] | None",
+    prepare: Callable[[NodeConfig], Awaitable[None]] | None,
 ) -> int:
     """Run the node as a unit. `prepare` joins or restores in this process, so the unit needs no token or key."""
     import trio

@@ -5,7 +5,7 @@ import contextlib
 import secrets
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping
 from contextlib import AbstractAsyncContextManager, aclosing
-from typing import Final, TypeVar
+from typing import Final
 from urllib.parse import quote
 
 import msgspec
@@ -81,9 +81,6 @@ from orca.model.updates.following import ApplyImagesRequest, UpdatesReply
 from orca.model.updates.progress import UpdateView
 from orca.release import USER_AGENT
 
-T = TypeVar("T")
-R = TypeVar("R", ChangeReply, PlanReply)
-
 BLOB_TIMEOUT_S: Final = 300.0
 ROTATION_TIMEOUT_S: Final = 90.0
 RECOVERY_TIMEOUT_S: Final = 60.0
@@ -104,7 +101,7 @@ async def open_client(
     timeout_s: float = 30.0,
     new_request_id: Callable[[], RequestId] = fresh_request_id,
     credentials: Credentials = NO_CREDENTIALS,
-) -> AsyncGenerator["NodeClient", None]:
+) -> AsyncGenerator[NodeClient]:
     """Open a client for `address`. It connects on the first call, so opening never fails."""
     client = NodeClient(address, timeout_s=timeout_s, new_request_id=new_request_id, credentials=credentials)
     try:
@@ -397,7 +394,7 @@ class NodeClient(NodeReads, CallGroup):
     @contextlib.asynccontextmanager
     async def watch_services(
         self, services: tuple[ServiceId, ...] = ()
-    ) -> AsyncGenerator[AsyncIterator[ServicesReply], None]:
+    ) -> AsyncGenerator[AsyncIterator[ServicesReply]]:
         """Stream the named services (default: all) now and after each change, at most about ten times per second."""
         target = target_of("/v1/watch", tuple(("service", service) for service in services))
         async with (
@@ -416,7 +413,7 @@ class NodeClient(NodeReads, CallGroup):
         is_of_cluster: bool = False,
         later: str | None = None,
         told: Callable[[NodeSilence], None] = lambda _: None,
-    ) -> AsyncGenerator[AsyncIterator[NodeEvent], None]:
+    ) -> AsyncGenerator[AsyncIterator[NodeEvent]]:
         """Stream events after sequence `after`, or starting with a few recent ones.
 
         With `later`, a cursor from a cluster-wide page, stream the events of all nodes. `told` is called for each node
@@ -447,7 +444,7 @@ class NodeClient(NodeReads, CallGroup):
         is_redacted: bool = False,
         is_previous: bool = False,
         search: Query = (),
-    ) -> AsyncGenerator[AsyncIterator[LogRecord], None]:
+    ) -> AsyncGenerator[AsyncIterator[LogRecord]]:
         """Stream log lines merged by time. `follow` includes future lines; `is_previous` reads replaced replicas.
 
         `search` has the parameters of an archive search, such as `(("grep", "error"),)`.
@@ -469,7 +466,7 @@ class NodeClient(NodeReads, CallGroup):
             yield self._guarded(items)
 
     @contextlib.asynccontextmanager
-    async def alert_account(self, alert: str) -> AsyncGenerator[AsyncIterator[AccountUpdate], None]:
+    async def alert_account(self, alert: str) -> AsyncGenerator[AsyncIterator[AccountUpdate]]:
         """Stream an alert's incident report, then a model's summary of it."""
         async with (
             self._open(target_of("/v1/alerts/account", (("alert", alert),)), "application/x-ndjson") as stream,
@@ -478,7 +475,7 @@ class NodeClient(NodeReads, CallGroup):
             yield self._guarded(items)
 
     @contextlib.asynccontextmanager
-    async def build(self, tar: AsyncIterator[bytes], request: ImageBuild) -> AsyncGenerator[AsyncIterator[str], None]:
+    async def build(self, tar: AsyncIterator[bytes], request: ImageBuild) -> AsyncGenerator[AsyncIterator[str]]:
         """Build an image from a tar stream and yield the builder's output. The iterator raises if the build fails."""
         query: Query = (
             ("tag", request.tag),
@@ -496,7 +493,7 @@ class NodeClient(NodeReads, CallGroup):
         if request.logins:
             headers = (*headers, (BUILD_LOGINS_HEADER, base64.b64encode(msgspec.json.encode(request.logins)).decode()))
 
-        async def chunks() -> AsyncGenerator[bytes, None]:
+        async def chunks() -> AsyncGenerator[bytes]:
             if has_options:
                 yield msgspec.json.encode(request.options) + b"\n"
             async for chunk in tar:
@@ -510,7 +507,7 @@ class NodeClient(NodeReads, CallGroup):
             yield self._guarded(items)
 
     @contextlib.asynccontextmanager
-    async def service_blob(self, service: ServiceId, digest: BlobDigest) -> AsyncGenerator[AsyncIterator[bytes], None]:
+    async def service_blob(self, service: ServiceId, digest: BlobDigest) -> AsyncGenerator[AsyncIterator[bytes]]:
         """Stream a blob that the current revision of `service` references."""
         async with self._open(service_path(service, f"/blobs/{digest}"), "application/octet-stream") as stream:
             yield self._guarded(stream.chunks(idle_timeout_s=BLOB_TIMEOUT_S))
@@ -552,7 +549,9 @@ class NodeClient(NodeReads, CallGroup):
 
         return open_exec(self.address, target, connect=self._connect, headers=self._headers)
 
-    async def _post_specs(self, target: str, request: DeployRequest, reply: type[R], *, is_write: bool) -> R:
+    async def _post_specs[R: (ChangeReply, PlanReply)](
+        self, target: str, request: DeployRequest, reply: type[R], *, is_write: bool
+    ) -> R:
         # For a preview, the node may have to search the backup repository. Seeds may have to go to another node.
         timeout_s = None if request.copy is None and not request.seeds else BLOB_TIMEOUT_S
         return await self._call("POST", target, reply, request, is_write=is_write, timeout_s=timeout_s)
@@ -563,5 +562,5 @@ class NodeClient(NodeReads, CallGroup):
     def _open(self, target: str, accept: str) -> AbstractAsyncContextManager[HttpStream]:
         return open_stream(self._caller, "GET", target, (("accept", accept),))
 
-    def _guarded(self, items: AsyncIterator[T]) -> AsyncIterator[T]:
+    def _guarded[T](self, items: AsyncIterator[T]) -> AsyncIterator[T]:
         return Guarded(items, self.address)

@@ -1,6 +1,6 @@
 """API calls for the backup repository."""
 
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -18,7 +18,6 @@ from orca.model.backup_repository import (
     VolumeRestoreRequest,
 )
 
-_T = TypeVar("_T")
 WORK_TIMEOUT_S: Final = 7 * 86_400.0
 """The node responds when the work is done, and gives up by itself if that stalls."""
 _RESPONSE_BYTES_MAX: Final = 2**28
@@ -66,7 +65,7 @@ class RepositoryCalls:
         """Give up what is left of a restore of the cluster."""
         return await self._call("DELETE", "/restore", RepositoryReply)
 
-    async def _call(self, method: str, path: str, reply: type[_T], request: msgspec.Struct | None = None) -> _T:
+    async def _call[T](self, method: str, path: str, reply: type[T], request: msgspec.Struct | None = None) -> T:
         target = f"/v1/backups/repository{path}"
         body = b"" if request is None else msgspec.json.encode(request)
         async with open_stream(self._caller, method, target, JSON_HEADERS if body else (), body) as stream:

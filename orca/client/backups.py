@@ -39,7 +39,7 @@ class BackupCalls(CallGroup):
         return await self._write("PUT", "/v1/backups/key", BackupsReply, RecoveryKeyRequest(recipient=recipient))
 
     @asynccontextmanager
-    async def create(self) -> AsyncGenerator[AsyncIterator[bytes], None]:
+    async def create(self) -> AsyncGenerator[AsyncIterator[bytes]]:
         """Stream a new backup. The iterator raises NodeUnreachableError if the stream is cut off."""
         async with open_stream(self._caller, "POST", "/v1/backups") as stream:
             yield Guarded(stream.chunks(idle_timeout_s=SSE_SILENCE_S), self._address)

@@ -2,7 +2,7 @@
 
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from contextlib import asynccontextmanager
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -12,9 +12,6 @@ from orca.client.responses import decode_error, decoded
 from orca.client.retrying_caller import Caller
 from orca.http import Headers, HttpStream
 from orca.model.ids import RequestId
-
-T = TypeVar("T")
-R = TypeVar("R", bound=msgspec.Struct)
 
 ERROR_BYTES_MAX: Final = 2**20
 JSON_HEADERS: Final[Headers] = (("content-type", "application/json"),)
@@ -27,7 +24,7 @@ class CallGroup:
         self._caller = caller
         self._new_request_id = new_request_id
 
-    async def _call(
+    async def _call[T](
         self,
         method: str,
         target: str,
@@ -46,7 +43,7 @@ class CallGroup:
             )
             return decoded(response.body, reply, f"{method} {target}")
 
-    async def _write(
+    async def _write[T](
         self,
         method: str,
         target: str,
@@ -65,7 +62,7 @@ class CallGroup:
             request = self._with_request_id(request)
         return await self._call(method, target, reply, request, is_write=True, timeout_s=timeout_s)
 
-    def _with_request_id(self, request: R) -> R:
+    def _with_request_id[R: msgspec.Struct](self, request: R) -> R:
         if getattr(request, "request_id", None):
             return request
         return msgspec.structs.replace(request, request_id=self._new_request_id())
@@ -74,7 +71,7 @@ class CallGroup:
 @asynccontextmanager
 async def open_stream(
     caller: Caller, method: str, target: str, headers: Headers = (), body: bytes | AsyncIterator[bytes] = b""
-) -> AsyncGenerator[HttpStream, None]:
+) -> AsyncGenerator[HttpStream]:
     """Stream a response. Raises the node's error for a status of 400 or more. Not retried."""
     async with caller.open(method, target, headers=headers, body=body) as stream:
         if stream.status >= 400:

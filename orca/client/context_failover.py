@@ -7,7 +7,7 @@ node, and a deploy reaches the node that has its uploads and builds.
 import contextlib
 import time
 from collections.abc import Callable
-from typing import Final, TypeVar
+from typing import Final
 from urllib.parse import quote
 
 from msgspec.structs import replace
@@ -21,8 +21,6 @@ from orca.client.synchronous_reads import BlockingReader
 from orca.errors import InvalidRequestError, NodeUnreachableError, NotFoundError, OrcaError
 from orca.model.core_api_view import StatusReply
 from orca.model.member_view import NodesReply
-
-T = TypeVar("T")
 
 PROBE_S: Final = 3.0
 """Time for a node to respond while there are others to try."""
@@ -133,7 +131,7 @@ class ContextFailover:
                 self._store.change(edit)
 
 
-def _get(reader: BlockingReader, target: str, kind: type[T]) -> T:
+def _get[T](reader: BlockingReader, target: str, kind: type[T]) -> T:
     return decoded(reader.request("GET", target).body, kind, f"GET {target}")
 
 

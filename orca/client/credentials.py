@@ -30,11 +30,11 @@ class Credentials(msgspec.Struct, frozen=True, kw_only=True):
     ca_file: str = ""
 
     @property
-    def headers(self) -> "Headers":
+    def headers(self) -> Headers:
         """Headers to send with every request."""
         return (("authorization", f"Bearer {self.token}"),) if self.token else ()
 
-    def tls(self) -> "ssl.SSLContext":
+    def tls(self) -> ssl.SSLContext:
         """Build the TLS context. Raises InvalidRequestError if the CA file is unusable."""
         import ssl  # imported late: it costs as much as the rest of a simple command
 
@@ -48,7 +48,7 @@ class Credentials(msgspec.Struct, frozen=True, kw_only=True):
         context.minimum_version = ssl.TLSVersion.TLSv1_2
         return context
 
-    def connector(self, address: NodeAddress) -> "Connect":
+    def connector(self, address: NodeAddress) -> Connect:
         """Return a trio connector for `address`."""
         if not address.is_tls:
             return address.connector()

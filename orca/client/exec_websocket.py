@@ -91,7 +91,7 @@ def _output(byte: int) -> ExecOutput:
 @contextlib.asynccontextmanager
 async def open_exec(
     address: NodeAddress, target: str, *, connect: Connect, headers: Headers = ()
-) -> AsyncGenerator[WebSocketChannel, None]:
+) -> AsyncGenerator[WebSocketChannel]:
     """Open a session at `target`. Raises the node's error, or `NodeUnreachableError`."""
     try:
         stream = await connect()

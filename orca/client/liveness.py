@@ -7,7 +7,7 @@ node is checked by other means, which works with a node of any release.
 import contextlib
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Final, TypeAlias, TypeVar
+from typing import Final
 
 import trio
 
@@ -16,8 +16,7 @@ from orca.errors import OrcaError
 from orca.http import Connect, HttpClient
 from orca.release import USER_AGENT
 
-T = TypeVar("T")
-IsAlive: TypeAlias = Callable[[], Awaitable[bool]]
+type IsAlive = Callable[[], Awaitable[bool]]
 
 QUIET_S: Final = 2.0
 RESPONSE_S: Final = 8
@@ -55,7 +54,7 @@ class WatchedStream(trio.abc.Stream):
         else:
             await self._stream.aclose()
 
-    async def _watched(self, operation: Callable[[], Awaitable[T]]) -> T:
+    async def _watched[T](self, operation: Callable[[], Awaitable[T]]) -> T:
         async with task_scope() as tasks:
             tasks.start_soon(self._fail_when_silent)
             return await operation()

@@ -38,7 +38,7 @@ class NodeAddress(msgspec.Struct, frozen=True, kw_only=True):
             return "localhost"
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
 
-    def connector(self) -> "Connect":
+    def connector(self) -> Connect:
         """Return a trio connector for this address."""
         from orca.http.connectors_and_listeners import tcp_connector, unix_connector
 

@@ -25,7 +25,7 @@ class _Node(msgspec.Struct, frozen=True, kw_only=True):
 
 
 @asynccontextmanager
-async def rejecting_old_node(reader: Reader) -> AsyncGenerator[None, None]:
+async def rejecting_old_node(reader: Reader) -> AsyncGenerator[None]:
     """Replace the error of a call that the node did not understand with ConflictError, if that node is too old."""
     try:
         yield

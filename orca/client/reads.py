@@ -1,7 +1,6 @@
 """Read-only API calls, independent of the transport."""
 
 from collections.abc import Sequence
-from typing import TypeVar
 from urllib.parse import quote, urlencode
 
 from orca.client.node_discovery import NodeAddress
@@ -40,7 +39,6 @@ from orca.model.token_audit_view import ApiTokensReply, AuditReply
 from orca.model.units import WallMs
 from orca.release import check_node_release
 
-T = TypeVar("T")
 Query = tuple[tuple[str, str | int | bool | None], ...]
 
 
@@ -297,7 +295,7 @@ class NodeReads:
             return False
         return True
 
-    async def _get(self, target: str, reply: type[T]) -> T:
+    async def _get[T](self, target: str, reply: type[T]) -> T:
         async with rejecting_old_node(self._reader):
             got = await self._reader.call("GET", target)
             return decoded(got.body, reply, f"GET {target}")

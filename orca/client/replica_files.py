@@ -29,7 +29,7 @@ class ReplicaFileCalls:
             return decoded(await stream.read(ERROR_BYTES_MAX), ReplicaPath, f"the status of {path}")
 
     @asynccontextmanager
-    async def read(self, allocation: AllocationId, path: str) -> AsyncGenerator[AsyncIterator[bytes], None]:
+    async def read(self, allocation: AllocationId, path: str) -> AsyncGenerator[AsyncIterator[bytes]]:
         """Stream `path` as a tar archive. The iterator raises NodeUnreachableError if it is cut off."""
         async with self._open("GET", _target(allocation, path)) as stream:
             yield Guarded(stream.chunks(idle_timeout_s=TRANSFER_TIMEOUT_S), self._address)

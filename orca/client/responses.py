@@ -1,6 +1,6 @@
 """Decode API responses and errors, independent of the transport. Does not import trio."""
 
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 import msgspec
 
@@ -16,8 +16,6 @@ from orca.errors import (
     ProposalLostError,
     from_body,
 )
-
-T = TypeVar("T")
 
 
 class RawResponse(Protocol):
@@ -56,7 +54,7 @@ class BuildLine(msgspec.Struct, frozen=True, kw_only=True):
     error: ErrorBody | None = None
 
 
-def decoded(body: bytes, kind: type[T], what: str) -> T:
+def decoded[T](body: bytes, kind: type[T], what: str) -> T:
     """Decode `body` as `kind`. Raises `PeerProtocolError`."""
     try:
         return msgspec.json.decode(body, type=kind)

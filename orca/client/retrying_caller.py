@@ -96,7 +96,7 @@ class Caller:
     @contextlib.asynccontextmanager
     async def open(
         self, method: str, target: str, *, headers: Headers, body: bytes | AsyncIterator[bytes]
-    ) -> AsyncGenerator[HttpStream, None]:
+    ) -> AsyncGenerator[HttpStream]:
         """Stream the response, whatever its status. Not retried."""
         async with contextlib.AsyncExitStack() as stack:
             try:

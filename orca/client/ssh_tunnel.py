@@ -39,7 +39,7 @@ _AS_OWNER: Final = (
     'if [ ! -w "$0" ] && sudo -n true 2>/dev/null; then exec sudo -n "$@"; else exec "$@"; fi'
 )
 
-_tunnels: "dict[tuple[SshDestination, str], _Tunnel]" = {}
+_tunnels: dict[tuple[SshDestination, str], _Tunnel] = {}
 _logins: dict[tuple[SshDestination, str], threading.Lock] = {}
 os.register_at_fork(after_in_child=_logins.clear)
 
@@ -123,7 +123,7 @@ class _Tunnel:
             "; ".join(filter(None, (said, self._errors()))) or f"ssh exited with code {ssh.returncode}"
         )
 
-    def _spawn(self, stack: contextlib.ExitStack, argv: list[str]) -> "subprocess.Popen[bytes]":
+    def _spawn(self, stack: contextlib.ExitStack, argv: list[str]) -> subprocess.Popen[bytes]:
         """Start `ssh` and its watchdog. Closing `stack` ends both."""
         stack.callback(shutil.rmtree, self.path.parent, ignore_errors=True)
         self._session, theirs = socket.socketpair()

@@ -59,7 +59,7 @@ class BlockingReader:
         for attempt in range(1, self._tries + 1):
             try:
                 return self._try(method, target)
-            except (NodeUnreachableError, NotLeaderError):
+            except NodeUnreachableError, NotLeaderError:
                 if attempt == self._tries:
                     raise
             time.sleep(RETRY_PAUSE_S)

@@ -2,7 +2,7 @@
 
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from contextlib import aclosing
-from typing import Final, TypeVar
+from typing import Final
 
 import trio
 
@@ -15,13 +15,11 @@ from orca.http import HttpStream
 from orca.model.core_api_view import LogRecord, NodeSilence
 from orca.model.event import NodeEvent
 
-T = TypeVar("T")
-
 SSE_SILENCE_S: Final = 45.0
 """Idle timeout: three times the node's keep-alive interval."""
 
 
-class Guarded(AsyncIterator[T]):
+class Guarded[T](AsyncIterator[T]):
     """Iterator that converts connection errors in `items` to `NodeUnreachableError`."""
 
     def __init__(self, items: AsyncIterator[T], address: NodeAddress) -> None:
@@ -45,7 +43,7 @@ class Guarded(AsyncIterator[T]):
         )
 
 
-async def _messages(stream: HttpStream) -> AsyncGenerator[SseMessage, None]:
+async def _messages(stream: HttpStream) -> AsyncGenerator[SseMessage]:
     parser = SseParser()
     async for piece in stream.chunks(idle_timeout_s=SSE_SILENCE_S):
         for message in parser.feed(piece):
@@ -54,14 +52,14 @@ async def _messages(stream: HttpStream) -> AsyncGenerator[SseMessage, None]:
             yield message
 
 
-async def sse_items(stream: HttpStream, kind: type[T]) -> AsyncGenerator[T, None]:
+async def sse_items[T](stream: HttpStream, kind: type[T]) -> AsyncGenerator[T]:
     """Decode every message of `stream` as `kind`."""
     async with aclosing(_messages(stream)) as messages:
         async for message in messages:
             yield decoded(message.data, kind, "the stream")
 
 
-async def events(stream: HttpStream, told: Callable[[NodeSilence], None]) -> AsyncGenerator[NodeEvent, None]:
+async def events(stream: HttpStream, told: Callable[[NodeSilence], None]) -> AsyncGenerator[NodeEvent]:
     """Yield the events of `stream`, and pass unreachable nodes to `told`."""
     async with aclosing(_messages(stream)) as messages:
         async for message in messages:
@@ -71,7 +69,7 @@ async def events(stream: HttpStream, told: Callable[[NodeSilence], None]) -> Asy
                 yield decoded(message.data, NodeEvent, "the stream")
 
 
-async def _lines(stream: HttpStream) -> AsyncGenerator[bytes, None]:
+async def _lines(stream: HttpStream) -> AsyncGenerator[bytes]:
     splitter = LineSplitter()
     async for piece in stream.chunks():
         for line in splitter.feed(piece):
@@ -81,12 +79,12 @@ async def _lines(stream: HttpStream) -> AsyncGenerator[bytes, None]:
         raise PeerProtocolError("the node's stream ended in the middle of a line")
 
 
-def log_records(stream: HttpStream) -> AsyncGenerator[LogRecord, None]:
+def log_records(stream: HttpStream) -> AsyncGenerator[LogRecord]:
     """Decode the response of `GET /v1/logs`."""
     return line_items(stream, LogRecord)
 
 
-async def line_items(stream: HttpStream, kind: type[T]) -> AsyncGenerator[T, None]:
+async def line_items[T](stream: HttpStream, kind: type[T]) -> AsyncGenerator[T]:
     """Decode every JSON line of `stream` as `kind`, and raise the error that may end it."""
     async with aclosing(_lines(stream)) as lines:
         async for line in lines:
@@ -95,7 +93,7 @@ async def line_items(stream: HttpStream, kind: type[T]) -> AsyncGenerator[T, Non
             yield decoded(line, kind, "the stream")
 
 
-async def build_lines(stream: HttpStream) -> AsyncGenerator[str, None]:
+async def build_lines(stream: HttpStream) -> AsyncGenerator[str]:
     """Yield a build's output lines, and raise its error if it fails."""
     async with aclosing(_lines(stream)) as lines:
         async for line in lines:

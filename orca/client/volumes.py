@@ -60,7 +60,7 @@ class VolumeCalls(CallGroup):
         is_live: bool = False,
         before: str = "",
         report_omissions: Callable[[Sequence[str]], object] = len,
-    ) -> AsyncGenerator[AsyncIterator[bytes], None]:
+    ) -> AsyncGenerator[AsyncIterator[bytes]]:
         """Stream an encrypted backup of a volume. The iterator raises NodeUnreachableError if it is cut off.
 
         `report_omissions` gets the names of the application's data that the backup does not hold.

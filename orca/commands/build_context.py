@@ -136,7 +136,7 @@ async def context_chunks(root: Path, dockerfile: str) -> AsyncIterator[bytes]:
             yield chunk
 
 
-def build_chunks(build: BuildSpec, request: ImageBuild) -> AsyncGenerator[bytes, None]:
+def build_chunks(build: BuildSpec, request: ImageBuild) -> AsyncGenerator[bytes]:
     """Return the tar stream of all local contexts of `build`. It raises like `context_chunks`."""
     return _chunks(partial(_build_entries, build, request))
 
@@ -165,7 +165,7 @@ def _entries(root: Path, listed: Iterable[tuple[str, os.stat_result]], prefix: s
     return [(root / path, prefix + path, status) for path, status in listed]
 
 
-async def _chunks(entries: Callable[[], list[_Entry]]) -> AsyncGenerator[bytes, None]:
+async def _chunks(entries: Callable[[], list[_Entry]]) -> AsyncGenerator[bytes]:
     pending = bytearray()
     for source, name, status in await trio.to_thread.run_sync(entries):
         header = _header(source, name, status)

@@ -215,7 +215,7 @@ class _Takeover:
             with trio.CancelScope(shield=True):
                 reply = await client.about_compose.adopt(project.names.compose, request)
                 self._before = replace(before, links=reply.links)
-        except (NodeUnreachableError, ProposalLostError):  # the containers may have been stopped
+        except NodeUnreachableError, ProposalLostError:  # the containers may have been stopped
             self._before = before
             raise
         return ticket

@@ -158,7 +158,7 @@ class LocalDirectory:
             if local_files.seed_digest(tracked) == self.place.seed:
                 return True
             return local_files.seed_digest(local_files.within_limit(local_files.walk(self.root))) == self.place.seed
-        except (OSError, PayloadTooLargeError):  # no directory has started with such files
+        except OSError, PayloadTooLargeError:  # no directory has started with such files
             return False
 
     def _unsent_warnings(self, *, are_tracked_sent: bool) -> list[str]:
@@ -170,7 +170,7 @@ class LocalDirectory:
                 return []
             if are_tracked_sent and self.place.seed and local_files.seed_digest(files) == self.place.seed:
                 return []
-        except (OSError, PayloadTooLargeError):
+        except OSError, PayloadTooLargeError:
             unsent = []
 
         if not are_tracked_sent:

@@ -2,7 +2,6 @@
 
 import math
 from collections.abc import Awaitable
-from typing import TypeVar
 
 import msgspec
 import trio
@@ -20,8 +19,6 @@ from orca.model.ids import ProjectName, SecretId, dns_label
 from orca.model.removal import RemovalRequest
 from orca.model.units import WallMs
 from orca.model.volume_view import VolumeView
-
-_T = TypeVar("_T")
 
 
 class Remains(msgspec.Struct, frozen=True, kw_only=True):
@@ -167,7 +164,7 @@ async def _erase_history(client: NodeClient, project: ProjectName, timeout_s: fl
 async def _remains(client: NodeClient, project: ProjectName) -> Remains:
     unknown: list[str] = []
 
-    async def read(what: str, call: Awaitable[_T]) -> _T | None:
+    async def read[T](what: str, call: Awaitable[T]) -> T | None:
         try:
             return await call
         except OrcaError as error:  # a removal that has happened must not be reported as failed

@@ -1,6 +1,6 @@
 """`orca inspect` and `orca status NAME`: find services, replicas and nodes by name, and describe them."""
 
-from typing import Any, TypeAlias
+from typing import Any
 
 import msgspec
 
@@ -9,7 +9,7 @@ from orca.commands.name_resolution import OneReplica, WholeService, resolve_serv
 from orca.errors import ForbiddenError, NotFoundError
 from orca.model.core_api_view import NodeView, StatusReply
 
-Resource: TypeAlias = WholeService | OneReplica | NodeView
+type Resource = WholeService | OneReplica | NodeView
 
 
 def find_resource(name: str, status: StatusReply, kind: str | None = None) -> Resource:

@@ -2,7 +2,6 @@
 
 import re
 from collections.abc import Iterable, Sequence
-from typing import TypeAlias
 
 import msgspec
 
@@ -29,7 +28,7 @@ class OneReplica(msgspec.Struct, frozen=True, kw_only=True):
     copy: AllocationView
 
 
-Target: TypeAlias = WholeService | OneReplica
+type Target = WholeService | OneReplica
 
 
 def slot_name(copy: AllocationView) -> str:

@@ -40,7 +40,7 @@ async def forward(
             # An orderly end could tell the client that the server has accepted everything.
             near.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
             failed(error)
-        except (trio.BrokenResourceError, trio.ClosedResourceError):
+        except trio.BrokenResourceError, trio.ClosedResourceError:
             pass  # the client disconnected
 
     await trio.serve_listeners(carry, [here])

@@ -1,7 +1,6 @@
 """Typed progress updates that commands pass to a callback."""
 
 from collections.abc import Callable
-from typing import TypeAlias
 
 import msgspec
 
@@ -61,8 +60,8 @@ class Reconnecting(msgspec.Struct, frozen=True, kw_only=True):
     reason: str
 
 
-Progress: TypeAlias = BlobUploaded | BuildStarted | BuildLine | SpecWarning | Notice | Accepted | Waiting | Reconnecting
-Report: TypeAlias = Callable[[Progress], None]
+type Progress = BlobUploaded | BuildStarted | BuildLine | SpecWarning | Notice | Accepted | Waiting | Reconnecting
+type Report = Callable[[Progress], None]
 """Progress callback. Must not block."""
 
 

@@ -3,7 +3,7 @@
 import heapq
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, suppress
-from typing import Final, TypeAlias
+from typing import Final
 
 import trio
 
@@ -12,7 +12,7 @@ from orca.errors import NotFoundError
 from orca.model.core_api_view import LogRecord
 from orca.model.ids import ProjectName, ServiceId
 
-_OpenLogs: TypeAlias = Callable[..., AbstractAsyncContextManager[AsyncIterator[LogRecord]]]
+type _OpenLogs = Callable[..., AbstractAsyncContextManager[AsyncIterator[LogRecord]]]
 _POLL_S: Final = 1.0
 
 

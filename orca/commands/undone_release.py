@@ -5,7 +5,6 @@ Nothing here raises: the change itself reports any error, and repeats the warnin
 
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
-from typing import TypeAlias
 
 from msgspec.structs import replace
 
@@ -15,7 +14,7 @@ from orca.commands.name_resolution import named_project, resolve_service
 from orca.errors import OrcaError
 from orca.model.core_api_view import DeployRequest
 
-Confirm: TypeAlias = Callable[[Sequence[str]], Awaitable[None]]
+type Confirm = Callable[[Sequence[str]], Awaitable[None]]
 """Shows the warnings, and raises unless the user wants to go on."""
 
 

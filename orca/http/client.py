@@ -66,7 +66,7 @@ class HttpClient:
         headers: Headers = (),
         body: bytes | AsyncIterator[bytes] = b"",
         timeout_s: float = 30.0,
-    ) -> AsyncGenerator[HttpStream, None]:
+    ) -> AsyncGenerator[HttpStream]:
         """Stream the response. `timeout_s` limits each step until the response head arrives.
 
         An iterator body is sent chunked. The connection is reused only if the response is read completely.

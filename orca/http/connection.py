@@ -28,7 +28,7 @@ class CutOffError(trio.BrokenResourceError):
 class HttpStream:
     """A response whose body can be read once. After status 101, the body is the rest of the connection."""
 
-    def __init__(self, response: "httpcore.Response", transport: "_Transport") -> None:
+    def __init__(self, response: httpcore.Response, transport: _Transport) -> None:
         self.status = response.status
         self.headers: Headers = tuple((n.decode().lower(), v.decode("latin-1")) for n, v in response.headers)
         self._response = response

@@ -5,13 +5,13 @@ import os
 import socket
 import stat
 from collections.abc import Awaitable, Callable, Iterator
-from typing import Final, TypeAlias
+from typing import Final
 
 import trio
 
 from orca.errors import AddressInUseError
 
-Connect: TypeAlias = Callable[[], Awaitable[trio.abc.Stream]]
+type Connect = Callable[[], Awaitable[trio.abc.Stream]]
 """Opens a connection. Raises OSError on failure."""
 
 UNIX_PATH_BYTES_MAX: Final = 107

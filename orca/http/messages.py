@@ -3,7 +3,7 @@
 import re
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager
-from typing import Final, TypeAlias
+from typing import Final
 from urllib.parse import parse_qsl, unquote_to_bytes
 
 import msgspec
@@ -11,7 +11,7 @@ import trio
 
 from orca.errors import ErrorEnvelope, InvalidRequestError, OrcaError, PayloadTooLargeError, to_body
 
-Headers: TypeAlias = tuple[tuple[str, str], ...]
+type Headers = tuple[tuple[str, str], ...]
 """Headers in order, with lowercase names."""
 
 QUERY_FIELDS_MAX: Final = 1000
@@ -126,7 +126,7 @@ class Upgrade(msgspec.Struct, frozen=True, kw_only=True):
     run: Callable[[trio.abc.Stream], Awaitable[None]]
 
 
-Reply: TypeAlias = Response | StreamResponse | Upgrade
+type Reply = Response | StreamResponse | Upgrade
 
 
 def error_response(error: OrcaError, *, status: int | None = None, headers: Headers = ()) -> Response:

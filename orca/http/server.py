@@ -1,7 +1,7 @@
 """HTTP/1.1 server: one task per connection, one request at a time."""
 
 from collections.abc import AsyncIterator, Awaitable, Callable
-from typing import Final, TypeAlias
+from typing import Final
 
 import h11
 import trio
@@ -9,8 +9,8 @@ import trio
 from orca.errors import InvalidRequestError, OrcaError, PayloadTooLargeError
 from orca.http.messages import Headers, HttpLimits, Reply, Request, Response, StreamResponse, Upgrade, error_response
 
-Handler: TypeAlias = Callable[[Request], Awaitable[Reply]]
-OnError: TypeAlias = Callable[[Request | None, Exception], Response]
+type Handler = Callable[[Request], Awaitable[Reply]]
+type OnError = Callable[[Request | None, Exception], Response]
 """Builds the response for a handler's exception, and logs it if necessary."""
 
 RECEIVE_BYTES: Final = 16 * 1024
@@ -250,7 +250,7 @@ class _Connection:
         while len(self._held) < HELD_BYTES_MAX:
             try:
                 received = await self._stream.receive_some(RECEIVE_BYTES)
-            except (trio.BrokenResourceError, trio.ClosedResourceError):
+            except trio.BrokenResourceError, trio.ClosedResourceError:
                 received = b""
             if not received:
                 scope.cancel()
@@ -280,7 +280,7 @@ class _Connection:
             while not self._body_read.is_set() and seen <= DRAINED_BYTES_MAX:
                 try:
                     seen += len(await self.body_piece())
-                except (InvalidRequestError, PayloadTooLargeError):
+                except InvalidRequestError, PayloadTooLargeError:
                     return
 
     async def _finish(self) -> bool:
@@ -304,7 +304,7 @@ class _Connection:
                 await self._stream.send_eof()
                 while await self._stream.receive_some(SEND_BYTES):
                     pass
-            except (trio.BrokenResourceError, trio.ClosedResourceError):
+            except trio.BrokenResourceError, trio.ClosedResourceError:
                 return
 
 

@@ -153,7 +153,7 @@ class PossibleCause(msgspec.Struct, frozen=True, kw_only=True):
     kind: CauseKind = CauseKind.OTHER
     fix: CauseFix | None = None
 
-    def fixed_by(self, fix: CauseFix) -> "PossibleCause":
+    def fixed_by(self, fix: CauseFix) -> PossibleCause:
         """Return the same cause with the command of `fix`."""
         return msgspec.structs.replace(self, command=fix.command, fix=fix)
 

@@ -4,7 +4,7 @@ A node adds the results to its responses. The CLI calls these functions only for
 """
 
 from collections.abc import Sequence
-from typing import Final, TypeVar
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -16,8 +16,6 @@ from orca.model.ids import ServiceId
 from orca.model.protection import ProtectionLevel
 from orca.model.run_names import owner_of
 from orca.model.wording import Condition, Remark, ServiceCounts, Tone
-
-R = TypeVar("R", StatusReply, ServicesReply)
 
 _DOWN: Final = Condition("down", "Down", Tone.BAD)
 _RESTORING: Final = Condition("restoring", "Restoring", Tone.WARN)
@@ -36,7 +34,7 @@ _FAILOVER_TONES: Final = {
 }
 
 
-def with_conditions(reply: R) -> R:
+def with_conditions[R: (StatusReply, ServicesReply)](reply: R) -> R:
     """Return `reply` with its conditions and counts. Its services must have their alerts."""
     without_data: set[ServiceId] = set()
     for view in reply.failover:

@@ -3,9 +3,9 @@
 import re
 from collections.abc import Iterable, Iterator
 from functools import lru_cache
-from typing import Final, TypeAlias
+from typing import Final
 
-Span: TypeAlias = tuple[int, int]
+type Span = tuple[int, int]
 ARGUMENT_SEPARATOR: Final = "\x1f"
 """Joins the arguments of a command for `embedded_credentials`. Patterns treat it as white space."""
 

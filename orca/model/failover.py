@@ -94,7 +94,7 @@ class SnapshotId(msgspec.Struct, frozen=True, order=True, array_like=True, gc=Fa
         return self.patch > 0
 
     @property
-    def base(self) -> "SnapshotId":
+    def base(self) -> SnapshotId:
         """The owner's snapshot, without any patch."""
         return SnapshotId(self.epoch, self.number)
 

@@ -20,7 +20,7 @@ class Healthcheck(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
     start_interval_s: float = 0.0
     restarts: bool = False
 
-    def over(self, base: "Healthcheck") -> "Healthcheck":
+    def over(self, base: Healthcheck) -> Healthcheck:
         """Fill the unset fields from `base`."""
         return Healthcheck(**{name: getattr(self, name) or getattr(base, name) for name in self.__struct_fields__})
 

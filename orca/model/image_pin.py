@@ -43,7 +43,7 @@ class ImagePin(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, fo
         """The version that the image declares; empty if it is unknown."""
         return "" if self.origin is None else self.origin.version
 
-    def with_architectures(self, architectures: tuple[str, ...]) -> "ImagePin":
+    def with_architectures(self, architectures: tuple[str, ...]) -> ImagePin:
         """Return the pin with other architectures, or unchanged if no node has described its image."""
         if self.origin is None:
             return self

@@ -25,6 +25,6 @@ class MountOptions(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
         is_bound = not self.driver and not {"bind", "rbind"}.isdisjoint(self.driver_options.get("o", "").split(","))
         return self.driver_options.get("device", "") if is_bound else ""
 
-    def or_none(self) -> "MountOptions | None":
+    def or_none(self) -> MountOptions | None:
         """Return None if nothing is set, which keeps the hash of the spec."""
         return None if self == MountOptions() else self

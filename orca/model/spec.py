@@ -7,7 +7,7 @@ uses directly. Specs are compared by value.
 import enum
 import hashlib
 import math
-from typing import Any, TypeAlias
+from typing import Any
 
 import msgspec
 
@@ -199,7 +199,7 @@ class WasmModule(_Value, frozen=True, tag="wasm"):
     has_orca_env: bool = True
 
 
-WorkloadSource: TypeAlias = ContainerImage | WasmModule
+type WorkloadSource = ContainerImage | WasmModule
 
 
 class PortSpec(_Value, frozen=True):
@@ -259,7 +259,7 @@ class ExecCheck(_Value, frozen=True, tag="exec"):
     command: tuple[str, ...]
 
 
-HealthCheck: TypeAlias = HttpCheck | TcpCheck | ExecCheck
+type HealthCheck = HttpCheck | TcpCheck | ExecCheck
 
 
 class ProbeSpec(_Value, frozen=True):
@@ -546,7 +546,7 @@ class ServiceSpec(_Value, frozen=True):
         """Return whether the ingress serves `port`, instead of the replica's runtime."""
         return port.protocol is Protocol.TCP and port.host_port in self.relayed_ports
 
-    def as_written(self) -> "ServiceSpec":
+    def as_written(self) -> ServiceSpec:
         """Return the spec without the fields that the cluster fills in."""
         return msgspec.structs.replace(
             self, relayed_ports=(), has_append_only_file=False, holds_calls=False, is_tunnel=False

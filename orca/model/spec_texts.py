@@ -1,14 +1,13 @@
 """List and replace the free-text fields of a spec, which are those that can hold a credential. No I/O."""
 
 from collections.abc import Callable
-from typing import Any, Final, NamedTuple, TypeVar, cast
+from typing import Any, Final, NamedTuple, cast
 
 import msgspec
 
 from orca.model.job_derivation import DEPLOY_JOB, EVENT_VARIABLE, ONE_OFF, SCHEDULED
 from orca.model.spec import FILES_LABEL, ServiceSpec
 
-_Part = TypeVar("_Part")
 _Tree = dict[str, "_Tree"]
 
 _PROBE: Final[_Tree] = {"check": {"command": {}, "path": {}}}
@@ -69,12 +68,14 @@ def text_fields(spec: ServiceSpec) -> list[TextField]:
     return fields
 
 
-def _replace_in(part: _Part, tree: _Tree, prefix: str, change: Callable[[TextField], tuple[str, ...]]) -> _Part:
+def _replace_in[PartT, Part](
+    part: PartT, tree: _Tree, prefix: str, change: Callable[[TextField], tuple[str, ...]]
+) -> PartT:
     changed = {}
     for name, subtree in tree.items():
         if (old := getattr(part, name, None)) and (new := _replace_value(old, subtree, prefix + name, change)) != old:
             changed[name] = new
-    return cast("_Part", msgspec.structs.replace(cast("msgspec.Struct", part), **changed)) if changed else part
+    return cast("PartT", msgspec.structs.replace(cast("msgspec.Struct", part), **changed)) if changed else part
 
 
 def _is_generated(key: str) -> bool:

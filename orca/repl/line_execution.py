@@ -78,7 +78,7 @@ class Session:
             self.prober.put(self.commands.ask(self.address))
 
     @contextmanager
-    def probing(self) -> Generator[None, None, None]:
+    def probing(self) -> Generator[None]:
         """Keep the cache fresh in the background."""
         self._probing = (self.prober, self.alerts)
         try:
@@ -275,7 +275,7 @@ class Session:
 
 
 @contextmanager
-def redirected(redirect: Redirect | None) -> Generator[None, None, None]:
+def redirected(redirect: Redirect | None) -> Generator[None]:
     """Apply `redirect`, if there is one. Raises InvalidRequestError if the file cannot be written."""
     if redirect is None:
         yield

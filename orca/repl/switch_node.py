@@ -2,13 +2,13 @@
 
 from collections.abc import Callable
 from ipaddress import ip_address
-from typing import Final, TypeAlias
+from typing import Final
 
 from orca.client import parse_address
 from orca.errors import NodeUnreachableError, OrcaError
 from orca.repl.cluster_cache import ClusterCache
 
-Ask: TypeAlias = Callable[[str], ClusterCache]
+type Ask = Callable[[str], ClusterCache]
 REASONS_MAX: Final = 3
 REMOTE_ACCESS_HINT: Final = (
     "a node on another host must run with `--api 0.0.0.0:6880`, and the client needs a token in $ORCA_TOKEN (`orca "

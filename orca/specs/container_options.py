@@ -125,7 +125,7 @@ def _is_security_option(text: str) -> bool:
         return bool(re.fullmatch(rf"{others}|seccomp[:=](unconfined|builtin)|systempaths[:=]unconfined", text))
     try:
         msgspec.json.decode(text.removeprefix("seccomp="))
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return False
     return True
 

@@ -145,7 +145,7 @@ def _peek(file: Path) -> Node | None:
     try:
         text = decode_text(read_bounded(file, SPEC_BYTES_MAX, ""), str(file)) if _is_compose(file) else ""
         return next(iter(parse_documents(text, Findings("")) or ()), None)
-    except (OSError, ValueError, InvalidRequestError):
+    except OSError, ValueError, InvalidRequestError:
         return None
 
 

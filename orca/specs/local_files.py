@@ -16,7 +16,7 @@ def check_inside(path: Path, root: Path) -> None:
     """Raise InvalidRequestError if `path` resolves outside `root`, for example through `..` or a symlink."""
     try:
         is_inside = _is_inside(path, root.resolve())
-    except (OSError, RuntimeError, ValueError):  # too long, a symlink loop or a NUL: the target is unknown
+    except OSError, RuntimeError, ValueError:  # too long, a symlink loop or a NUL: the target is unknown
         is_inside = False
     if not is_inside:
         raise InvalidRequestError(f"{path} points outside the pushed files")
@@ -25,7 +25,7 @@ def check_inside(path: Path, root: Path) -> None:
 def _is_inside(path: Path, root: Path) -> bool:
     try:
         path.stat()
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return path.resolve().is_relative_to(root)  # do not reveal which outside paths exist
     # A non-strict `resolve` stops following links beyond PATH_MAX, but the kernel does not.
     real = path.resolve(strict=True)
@@ -64,7 +64,7 @@ def read_env_files(
 
 
 @contextmanager
-def env_errors(file: Path, budget: Budget) -> Generator[None, None, None]:
+def env_errors(file: Path, budget: Budget) -> Generator[None]:
     """Turn an invalid line of an env file into InvalidSpecError."""
     try:
         yield

@@ -1,11 +1,11 @@
 """Common tree for parsed TOML and YAML, with a line number on every value."""
 
 import datetime
-from typing import Final, TypeAlias
+from typing import Final
 
 import msgspec
 
-Scalar: TypeAlias = str | int | float | bool | datetime.date | datetime.time | None
+type Scalar = str | int | float | bool | datetime.date | datetime.time | None
 
 DEPTH_MAX: Final = 32
 """Maximum nesting of tables and lists. Valid files need about 8 levels."""
@@ -20,7 +20,7 @@ class Node(msgspec.Struct, frozen=True):
     An untyped node is in an `x-orca` block: text like a loose one, but with the units and syntax of service files.
     """
 
-    value: "Scalar | tuple[Node, ...] | dict[str, Node]"
+    value: Scalar | tuple[Node, ...] | dict[str, Node]
     line: int
     is_loose: bool = False
     is_plain: bool = False

@@ -2,7 +2,7 @@
 
 import hashlib
 from collections.abc import Callable, Mapping
-from typing import Final, TypeAlias
+from typing import Final
 
 import msgspec
 
@@ -18,7 +18,7 @@ from orca.specs.error_collector import Findings
 from orca.specs.stored_variables import VariableSources
 from orca.specs.typed_cursor import Item
 
-ReadFile: TypeAlias = Callable[[str], bytes]
+type ReadFile = Callable[[str], bytes]
 """Reads a path relative to the spec file. Raises OSError or OrcaError."""
 
 SERVICES_MAX: Final = 1_000

@@ -142,7 +142,7 @@ class _Reader:
         self._found.append(wish)
         return f" \x00{len(self._found) - 1}\x00 "
 
-    def pieces(self) -> "list[_Reader]":
+    def pieces(self) -> list[_Reader]:
         """Split the sentence into one reader per service, in order."""
         parts = _MARK.split(self.text)
         found = []

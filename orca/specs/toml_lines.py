@@ -9,22 +9,21 @@ import bisect
 import contextlib
 import re
 from collections.abc import Callable
-from typing import Final, NoReturn, TypeAlias
+from typing import Final, NoReturn
 
 import msgspec
 
 from orca.specs.parse_tree import DEPTH_MAX
 
-Path: TypeAlias = tuple[str | int, ...]
+type Path = tuple[str | int, ...]
 
 _SPACE: Final = re.compile(r"[ \t]*")
 _FILLER: Final = re.compile(r"(?:[ \t\r\n]|#[^\n]*)*")
 _BARE_KEY: Final = re.compile(r"[A-Za-z0-9_\-]+")
 _BASIC: Final = re.compile(r'"((?:[^"\\\n]|\\.)*)"')
 _LITERAL: Final = re.compile(r"'([^'\n]*)'")
-# `(?>(?:...)*)` stands for `(?:...)*+`, which keeps what its failed last round consumed before Python 3.11.5.
-_LONG_BASIC: Final = re.compile(r'"""(?>(?:[^"\\]++|\\[\s\S]|"{1,2}+(?!"))*)"{3,5}')
-_LONG_LITERAL: Final = re.compile(r"'''(?>(?:[^']++|'{1,2}+(?!'))*)'{3,5}")
+_LONG_BASIC: Final = re.compile(r'"""(?:[^"\\]++|\\[\s\S]|"{1,2}+(?!"))*+"{3,5}')
+_LONG_LITERAL: Final = re.compile(r"'''(?:[^']++|'{1,2}+(?!'))*+'{3,5}")
 _OTHER: Final = re.compile(r"[^,\]}#\r\n\"'\[{]+")
 _LINE_END: Final = re.compile(r"[ \t]*(?:#[^\n]*)?(?:\r?\n|\Z)")
 _ESCAPE: Final = re.compile(r"\\(u[0-9A-Fa-f]{4}|U[0-9A-Fa-f]{8}|.)", re.DOTALL)

@@ -3,10 +3,10 @@
 import json
 import re
 from collections.abc import Mapping
-from typing import Final, TypeAlias
+from typing import Final
 
-Value: TypeAlias = "str | int | float | bool | list[Value] | Table"
-Table: TypeAlias = "dict[str, Value]"
+type Value = "str | int | float | bool | list[Value] | Table"
+type Table = "dict[str, Value]"
 LINE_CHARACTERS_MAX: Final = 100
 
 

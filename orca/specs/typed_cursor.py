@@ -6,15 +6,12 @@ On invalid input, each method records a problem and returns None or the default,
 import math
 import re
 from collections.abc import Callable, Iterable, Mapping
-from typing import Final, TypeVar
+from typing import Final
 
 from orca.model.units import Bytes, MilliCpu, parse_bytes, parse_cpu, parse_duration_s
 from orca.specs.error_collector import PROBLEMS_MAX, Findings, shown
 from orca.specs.extension_names import is_misspelt_extension, is_own_extension, placement_advice
 from orca.specs.parse_tree import Node, kind_of
-
-T = TypeVar("T")
-D = TypeVar("D")
 
 _INTEGER: Final = re.compile(r"[+-]?[0-9]{1,18}")
 _DECIMAL: Final = re.compile(r"[0-9]{1,18}(\.[0-9]{1,18})?")
@@ -159,7 +156,7 @@ class Item:
             return None
         return value
 
-    def _amount(self, parse: Callable[[str | float], T], wanted: str) -> T | None:
+    def _amount[T](self, parse: Callable[[str | float], T], wanted: str) -> T | None:
         value = self.node.value
         if self.node.is_untyped and isinstance(value, str) and _DECIMAL.fullmatch(value):
             value = float(value)
@@ -199,7 +196,7 @@ class Item:
         """Read millicores from `250m`, `0.5` or `2`."""
         return self._amount(parse_cpu, "an amount such as 0.5, 2, 250m")
 
-    def choice(self, values: Mapping[str, T]) -> T | None:
+    def choice[T](self, values: Mapping[str, T]) -> T | None:
         """Read one of the keys of `values` and return its value."""
         allowed = ", ".join(values)
         value = self.node.value
@@ -211,7 +208,7 @@ class Item:
             return None
         return values[value]
 
-    def items(self) -> list["Item"]:
+    def items(self) -> list[Item]:
         """Return the elements of a list."""
         value = self.node.value
         if not isinstance(value, tuple):
@@ -220,11 +217,11 @@ class Item:
         self.spend(steps=1 + len(value))
         return [Item(node, f"{self.key}[{n}]", self.findings) for n, node in enumerate(value)]
 
-    def items_or_one(self) -> list["Item"]:
+    def items_or_one(self) -> list[Item]:
         """Return the elements of a list, or a single value as a one-element list."""
         return self.items() if self.is_list else [self]
 
-    def entries(self) -> list[tuple[str, "Item"]]:
+    def entries(self) -> list[tuple[str, Item]]:
         """Return the keys and values of a table in file order."""
         value = self.node.value
         if not isinstance(value, dict):
@@ -297,7 +294,7 @@ class Section:
         """Return whether any of `keys` is present."""
         return any(self.get(key) is not None for key in keys)
 
-    def read(self, key: str, parse: Callable[[Item], T | None], default: D) -> T | D:
+    def read[D, T](self, key: str, parse: Callable[[Item], T | None], default: D) -> T | D:
         """Parse the value under `key`, or return `default` if it is absent or invalid."""
         entry = self.get(key)
         found = None if entry is None else parse(entry)

@@ -66,7 +66,7 @@ def read_service_names(file: Path, fence: Path | None, budget: Budget) -> Unread
         if file.suffix.lower() != ".toml":
             return UnreadServices(file, frozenset(_compose_names(file, fence, budget)))
         (root,) = _parse(file, fence, budget)
-    except (OSError, ValueError, OrcaError):
+    except OSError, ValueError, OrcaError:
         return UnreadServices(file, None)
     tables, project = _entries(root, "service"), text_at(root, "project")
     return UnreadServices(file, frozenset((text_at(one, "project") or project, text_at(one, "name")) for one in tables))

@@ -3,7 +3,7 @@
 import ipaddress
 import re
 from collections.abc import Callable, Iterator, Mapping
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from orca.specs.error_collector import Fault, shown
 
@@ -14,7 +14,7 @@ HOST_NAME: Final = r"[A-Za-z0-9][A-Za-z0-9_.-]{0,252}"
 WORD: Final = r"[A-Za-z0-9][A-Za-z0-9_.-]{0,127}"
 SERVICE_MODE: Final = r"service:[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?"
 
-Check: TypeAlias = Callable[[str, Any], Iterator[Fault]]
+type Check = Callable[[str, Any], Iterator[Fault]]
 
 
 def texts(path: str, value: str | tuple[str, ...] | Mapping[str, str]) -> Iterator[Fault]:

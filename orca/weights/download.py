@@ -10,7 +10,7 @@ import shutil
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 import msgspec
 
@@ -25,7 +25,7 @@ _COMMIT: Final = re.compile("[0-9a-f]{40}")
 _PREFERRED: Final = ("q4_k_m", "q4_0", "q8_0")
 _PART: Final = "-of-"
 """Marks the names of split GGUF files."""
-_Test: TypeAlias = Callable[[Path], None] | None
+type _Test = Callable[[Path], None] | None
 """Raises an OrcaError if the model in a file does not work."""
 
 
@@ -39,7 +39,7 @@ class Source(msgspec.Struct, frozen=True, kw_only=True):
     revision: str = "main"
     file: str = ""
     digests: Mapping[str, str] = {}
-    ready: "Source | None" = None
+    ready: Source | None = None
 
 
 def _published(repository: str, file: str, digest: str) -> Source:

@@ -5,7 +5,7 @@ because a wrongly converted model still runs but produces nonsense.
 """
 
 from pathlib import Path
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 import msgspec
 import numpy as np
@@ -13,7 +13,7 @@ import numpy as np
 from orca.errors import UNREADABLE, InvalidRequestError
 from orca.weights.tokenizer_json_reader import Tokenizer, read_tokenizer
 
-Array: TypeAlias = np.ndarray[Any, np.dtype[Any]]
+type Array = np.ndarray[Any, np.dtype[Any]]
 CONFIG: Final = "config.json"
 TOKENIZER: Final = "tokenizer.json"
 TENSORS: Final = "model*.safetensors"

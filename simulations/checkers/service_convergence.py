@@ -5,7 +5,7 @@ twice, and nothing unwanted runs. Convergence: this holds within a time bound, w
 """
 
 from collections.abc import Callable, Sequence
-from typing import Final, TypeVar
+from typing import Final
 
 from consensus.state.cluster import ServiceRecord
 from consensus.state.snapshot import encode_snapshot
@@ -23,7 +23,6 @@ SETTLED_WITHIN_S: Final = 120.0
 CHECK_INTERVAL_S: Final = 0.5
 SAMPLE_SIZE: Final = 12
 """Minimum number of nodes whose routes and state are checked."""
-T = TypeVar("T")
 
 
 def can_converge(record: ServiceRecord) -> bool:
@@ -116,7 +115,7 @@ def _missing(cluster: Cluster, leader: Host) -> str:
     return ""
 
 
-def _sample(nodes: Sequence[T]) -> Sequence[T]:
+def _sample[T](nodes: Sequence[T]) -> Sequence[T]:
     """Sample the nodes of a large cluster, because checking all of them takes seconds."""
     return nodes[:: max(1, len(nodes) // SAMPLE_SIZE)]
 

@@ -26,7 +26,7 @@ class Container:
     machine: Machine
     spec: ServiceSpec
     volume: Volume | None = None
-    connection: "Container | None" = None
+    connection: Container | None = None
     stops_at: float | None = None
     is_running: bool = True
 

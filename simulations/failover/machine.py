@@ -87,7 +87,7 @@ class Machine:
                 return True
         return False
 
-    def reaches(self, other: "Machine") -> bool:
+    def reaches(self, other: Machine) -> bool:
         """Return whether a packet from this host arrives at `other`."""
         if other.node in self.unreachable:
             self.felt("one_way")
@@ -95,11 +95,11 @@ class Machine:
         is_cut = other is not self and (self.suffers("mute", *CUTS) or other.suffers(*CUTS))
         return not is_cut and other.is_running
 
-    def talks_to(self, other: "Machine") -> bool:
+    def talks_to(self, other: Machine) -> bool:
         """Return whether a connection between the two works."""
         return self.reaches(other) and other.reaches(self) and not self._has_mesh_fault(other, is_large=True)
 
-    def _has_mesh_fault(self, other: "Machine", *, is_large: bool) -> bool:
+    def _has_mesh_fault(self, other: Machine, *, is_large: bool) -> bool:
         faults = MESH_FAULTS if is_large else ("rejected_certificate",)
         return other is not self and (self.suffers(*faults) or other.suffers(*faults))
 
@@ -113,7 +113,7 @@ class Machine:
         """Return the time on its clock."""
         return WallMs(self.plane.wall() + (self.clock_step_ms if self.suffers("clock_step") else 0))
 
-    def send(self, other: "Machine", deliver: Callable[[], None], *, is_large: bool = False) -> None:
+    def send(self, other: Machine, deliver: Callable[[], None], *, is_large: bool = False) -> None:
         """Send a message to the daemon of `other`. It may be lost, or be overtaken by later ones."""
         if self._has_mesh_fault(other, is_large=is_large):
             return

@@ -2,14 +2,14 @@
 
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
-from typing import Final, TypeAlias
+from typing import Final
 
 from node.app_data.pool.member_record import MemberRecord
 from node.app_data.replication.journal import Journal
 from node.app_data.replication.messages import Increment
 from orca.model.failover import SnapshotId
 
-Writes: TypeAlias = int
+type Writes = int
 PRESENT: Final[Writes] = 1
 """The write that creates the volume's directory."""
 
@@ -121,7 +121,7 @@ class MemberDirectory:
         if self.live is not None:
             self.live.lose_power()
 
-    def image(self) -> "MemberDirectory":
+    def image(self) -> MemberDirectory:
         """Return what an image of the disk would have."""
         live = None if self.live is None else replace(self.live, writes=self.live.synced, is_retired=False)
         image = replace(self, snapshots=dict(self.snapshots), live=live, journal=self.synced_journal)

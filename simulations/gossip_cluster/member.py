@@ -40,7 +40,7 @@ class MemberEnvironment(msgspec.Struct, kw_only=True):
     streams: Streams
     config: GossipConfig
     make_codec: Callable[[str], PacketCodec]
-    publish: Callable[["Member", Any], None]
+    publish: Callable[[Member, Any], None]
     notices_stalls: bool = True
 
     @property

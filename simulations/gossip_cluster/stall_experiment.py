@@ -60,7 +60,7 @@ class Outcome(msgspec.Struct, kw_only=True):
     bytes: int = 0
     member_s: float = 0.0
 
-    def add(self, other: "Outcome") -> None:
+    def add(self, other: Outcome) -> None:
         """Add the results of another run."""
         self.false_positives += other.false_positives
         self.healthy += other.healthy

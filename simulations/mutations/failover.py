@@ -12,7 +12,6 @@ from consensus.scheduler.context import SchedulingContext
 from consensus.scheduler.failover import controller as failover_controller
 from consensus.scheduler.failover import owner_health
 from consensus.scheduler.failover.controller import _stops
-from consensus.scheduler.failover.volumes import FailoverProject
 from consensus.state.failover_records import FailoverGroup, FailoverPhase
 from node.app_data.pool.member_record import MemberRecord
 from node.app_data.pool_members.start_gate import StartGate
@@ -132,12 +131,10 @@ class KeepsTheFrontends:
     """Leaves the stateless replicas running at a takeover."""
 
     @staticmethod
-    def put(
-        situation: SchedulingContext, project: FailoverProject, before: FailoverGroup | None, after: FailoverGroup
-    ) -> Iterator[AllocationId]:
+    def put(situation: SchedulingContext, before: FailoverGroup | None, after: FailoverGroup) -> Iterator[AllocationId]:
         """Stop only the replicas that mount a volume."""
         state = situation.state
-        stops = _stops(situation, project, before, after)
+        stops = _stops(situation, before, after)
         return (name for name in stops if state.spec_of(state.allocations[name]).mounts)
 
 

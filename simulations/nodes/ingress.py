@@ -123,7 +123,7 @@ class Ingress:
             for then in self._unrouted.pop(allocation).then:
                 then()
 
-    def _is_unrouted(self, allocation: AllocationId, waiting: "_Waiting") -> bool:
+    def _is_unrouted(self, allocation: AllocationId, waiting: _Waiting) -> bool:
         """Return whether the replica has left the routes, rebuilding the table only if its inputs changed."""
         state, placed = self._replica.state, self._replica.state.allocations.get(allocation)
         if self._replica.applied < waiting.after:

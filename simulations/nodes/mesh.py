@@ -22,7 +22,7 @@ Accept = Callable[["Connection", NodeId, Purpose], None]
 class Connection:
     """One connection. Each end sets its own `on_payload` and `on_broken` callbacks."""
 
-    def __init__(self, wires: "SimulatedMesh", opener: NodeId, to: NodeId) -> None:
+    def __init__(self, wires: SimulatedMesh, opener: NodeId, to: NodeId) -> None:
         self.is_open = True
         self.on_payload: dict[NodeId, PayloadHandler] = {}
         self.on_broken: dict[NodeId, Callable[[], None]] = {}

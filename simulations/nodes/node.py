@@ -73,8 +73,8 @@ class Host:
         replica: ReplicaHost,
         wires: SimulatedMesh,
         *,
-        watch: Callable[["Host", str, Container], None],
-        planned: Callable[["Host", Command, ObservedState], None],
+        watch: Callable[[Host, str, Container], None],
+        planned: Callable[[Host, Command, ObservedState], None],
     ) -> None:
         self.node = facts.id
         self.facts = facts
@@ -111,7 +111,7 @@ class Host:
         session = self.session = self._new_daemon()
         session.start(tuple(seeds.values()))
 
-    def _new_daemon(self) -> "Daemon":
+    def _new_daemon(self) -> Daemon:
         return Daemon(self)
 
     def crash(self) -> None:

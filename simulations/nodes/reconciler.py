@@ -2,7 +2,7 @@
 
 from collections import deque
 from collections.abc import Callable, Generator
-from typing import Final, Protocol, TypeAlias
+from typing import Final, Protocol
 
 import msgspec
 
@@ -40,7 +40,7 @@ CHECK_EVERY: Final = 4
 """Steps between invariant checks, whose cost grows with the node's replica count."""
 ENGINE_TIMEOUT_S: Final = 2.0
 """Timeout of a call to an unresponsive engine."""
-_Steps: TypeAlias = Generator[float, None, tuple[Endpoint, ...]]
+type _Steps = Generator[float, None, tuple[Endpoint, ...]]
 """A generator that yields an action's delays and returns its endpoints."""
 
 

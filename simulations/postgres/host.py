@@ -27,7 +27,7 @@ class Host:
         world: World,
         node: NodeId,
         log: list[ClusterState],
-        dial: Callable[["Host", str], Container | None],
+        dial: Callable[[Host, str], Container | None],
         reports: Callable[[ClusterState], Reports],
     ) -> None:
         self.node = node

@@ -64,7 +64,7 @@ class Container:
         rng: RandomStream,
         data: Data,
         group: str,
-        dial: Callable[[str], "Container | None"],
+        dial: Callable[[str], Container | None],
         troubles: Troubles,
     ) -> None:
         self._world, self._rng, self._dial = world, rng, dial
@@ -196,7 +196,7 @@ class Container:
     def _position(self) -> WalPosition:
         return WalPosition(self.data.wal[-1][0] if self.data.wal else 1, len(self.data.wal))
 
-    def _source(self, address: str) -> "Container | None":
+    def _source(self, address: str) -> Container | None:
         other = self._dial(address)
         is_right = other is not None and (other.group, other.active.epoch) == (self.group, self.settings.epoch)
         return other if other is not None and is_right and other.is_primary else None

@@ -122,7 +122,7 @@ def covers(now: Any, then: Any) -> bool:
     if isinstance(now, dict) and isinstance(then, dict):
         return all(key in now and covers(now[key], value) for key, value in then.items())
     if isinstance(now, list) and isinstance(then, list):
-        return len(now) >= len(then) and all(map(covers, now, then))
+        return len(now) >= len(then) and all(map(covers, now, then, strict=False))
     return bool(now == then)
 
 

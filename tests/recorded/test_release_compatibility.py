@@ -171,7 +171,7 @@ def test_witness_of_an_older_release_takes_no_work_and_is_not_taken_for_broken(r
 @pytest.mark.parametrize(("kind", "messages"), [("to_gate", DaemonMessage), ("from_gate", GateMessage)])
 def test_every_message_of_the_gate_is_recorded(kind: str, messages: Any) -> None:
     recorded = {piece.name for piece in RELEASES[VERSION].values() if piece.kind == kind}
-    assert recorded == {message.__name__ for message in get_args(messages)}, "add it to `gate_messages.py`"
+    assert recorded == {message.__name__ for message in get_args(messages.__value__)}, "add it to `gate_messages.py`"
 
 
 @pytest.mark.parametrize("release", [release for release in RELEASES if ("from_gate", "Hello") in RELEASES[release]])

@@ -12,12 +12,12 @@ from pathlib import Path
 from packaging.markers import Marker
 from packaging.utils import parse_wheel_filename
 
-from orca.bundle.lock import GLIBC_MINOR, LOCK_FILE, NODE_PLATFORMS, PLATFORMS, PYTHON
+from orca.bundle.lock import GLIBC_MINOR, LOCK_FILE, NODE_PLATFORMS, PLATFORMS, python_of
 from orca.bundle.wheels import target_options
 
 COMPILER = ("cmake", "ninja", "scikit-build-core", "ziglang>=0.15,<0.16")
 NOT_NEEDED = {
-    *("tk", "ncurses", "readline", "libpython"),  # no module that Orca imports links these
+    *("tk", "ncurses", "readline", "libedit", "libpython"),  # no module that Orca imports links these
     *("libgomp", "_openmp_mutex", "ld_impl_linux-64", "ld_impl_linux-aarch64"),  # for compiling extensions
 }
 SYSTEMS = {
@@ -72,7 +72,8 @@ def read_pins(text):
 
 def solve_interpreter(platform):
     # Some wheels need libstdc++, which a node's host need not have.
-    wanted = [f"python={PYTHON}.*=*_cp{PYTHON.replace('.', '')}", *(["libstdcxx"] * (platform in NODE_PLATFORMS))]
+    python = python_of(platform)
+    wanted = [f"python={python}.*=*_cp{python.replace('.', '')}", *(["libstdcxx"] * (platform in NODE_PLATFORMS))]
     command = ["micromamba", "create", "--name=unused", "--dry-run", "--json", "--override-channels"]
     command += ["--channel=conda-forge", f"--platform={platform}", *wanted]
     environ = os.environ | {"CONDA_OVERRIDE_GLIBC": f"2.{GLIBC_MINOR}", "CONDA_OVERRIDE_OSX": "15.0"}
@@ -84,7 +85,7 @@ def solve_interpreter(platform):
 def choose_wheels(dependencies, platform):
     """Return the hash of the one wheel that each dependency has for `platform`, so that every pip takes the same."""
     environment = dict(zip(("sys_platform", "platform_system", "platform_machine"), SYSTEMS[platform], strict=True))
-    environment |= {"python_version": PYTHON, "python_full_version": f"{PYTHON}.0"}
+    environment |= {"python_version": python_of(platform), "python_full_version": f"{python_of(platform)}.0"}
     pins = [pin for pin, marker, _ in read_pins(dependencies) if not marker or Marker(marker).evaluate(environment)]
     with tempfile.TemporaryDirectory(prefix="orca-lock-") as scratch:
         command = [sys.executable, "-m", "pip", "download", "--quiet", "--no-deps", f"--dest={scratch}"]

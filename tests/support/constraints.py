@@ -2,7 +2,7 @@
 
 `constraints-node.txt` has what a node needs, with the `dns` extra, and `constraints-build.txt` what builds Orca.
 `constraints.txt` has both and what the checks need. `constraints-ai.txt` adds the tools that fetch and convert models.
-All agree on versions, and hold for every supported Python. `orca/bundle/lock.toml` has the same versions.
+All agree on versions. `orca/bundle/lock.toml` has the same versions.
 They name no index, so any mirror or directory of wheels works. The resolver is uv.
 """
 
@@ -21,14 +21,7 @@ ALL = Path(".ci/constraints.txt")
 NODE = Path(".ci/constraints-node.txt")
 BUILD = Path(".ci/constraints-build.txt")
 AI = Path(".ci/constraints-ai.txt")
-OLDEST_PYTHON = "3.11"
-WITH_WHEELS = (
-    "numpy>=2.6; python_version >= '3.15'",
-    "numpy; python_version < '3.15'",
-    "pyyaml>=6.0.5; python_version >= '3.15'",
-    "pyyaml; python_version < '3.15'",
-)
-"""Few users have a compiler, so each Python needs releases that have wheels for it."""
+PYTHON = "3.15"
 _HEADER = """\
 # {what}, pinned and hashed.
 # Made from pyproject.toml by: python -m tests --constraints
@@ -36,7 +29,7 @@ _HEADER = """\
 _OPTIONS = ("--quiet", "--universal", "--generate-hashes", "--no-header", "--no-annotate")
 
 
-def parse_pins(text: str, python: str = OLDEST_PYTHON) -> dict[str, tuple[str, int]]:
+def parse_pins(text: str, python: str = PYTHON) -> dict[str, tuple[str, int]]:
     """Version and number of hashes of every package that `text` pins for `python` on this system, by normalised name.
 
     Raises ValueError for a line that is no pin, no hash and no comment: an index option
@@ -85,7 +78,7 @@ def regenerate(root: Path, *, upgrade: bool) -> None:
     settings = tomllib.loads((root / "pyproject.toml").read_text())
     build = settings["build-system"]["requires"]
     extras = settings["project"]["optional-dependencies"]
-    node = [*settings["project"]["dependencies"], *extras["dns"], *WITH_WHEELS]
+    node = [*settings["project"]["dependencies"], *extras["dns"]]
     engine = [one for one in extras["ai"] if one.startswith("llama-cpp-python")]
     model_tools = [one for one in extras["ai"] if one not in engine]
     wanted = {
@@ -119,7 +112,7 @@ def _resolve(requirements: Collection[str], previous: str, constraints: str) -> 
         Path(scratch, "wanted.in").write_text("\n".join(requirements))
         Path(scratch, "constraints.txt").write_text(constraints)
         Path(scratch, "pins.txt").write_text(previous)
-        command = [sys.executable, "-m", "uv", "pip", "compile", *_OPTIONS, f"--python-version={OLDEST_PYTHON}"]
+        command = [sys.executable, "-m", "uv", "pip", "compile", *_OPTIONS, f"--python-version={PYTHON}"]
         command += ["--constraint=constraints.txt", "--output-file=pins.txt", "wanted.in"]
         subprocess.run(command, cwd=scratch, check=True)
         return Path(scratch, "pins.txt").read_text()

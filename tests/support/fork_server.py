@@ -169,11 +169,10 @@ def _open_pidfd(pid):
 
 def _enter_host(init):
     """Continue in a new process inside the namespaces of the process `init`, as a child of `nsenter` does."""
-    libc = ctypes.CDLL(None, use_errno=True)
     # All are opened first, because the machine's /proc is out of sight once the mount namespace has changed.
     descriptors = [os.open(f"/proc/{init}/ns/{kind}", os.O_RDONLY) for kind in HOST_NAMESPACES]
     for descriptor in descriptors:
-        assert libc.setns(descriptor, 0) == 0, os.strerror(ctypes.get_errno())
+        os.setns(descriptor)
         os.close(descriptor)
 
     # A PID namespace applies only to children. This process stays behind to pass on the child's exit code.
@@ -183,7 +182,7 @@ def _enter_host(init):
         os._exit(code if code >= 0 else 128 - code)
 
     # The test knows only the parent's PID, so killing the parent has to end the command too.
-    libc.prctl(PR_SET_PDEATHSIG, signal.SIGKILL)
+    ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, signal.SIGKILL)
 
 
 def _run_module(command, cwd, env, host_init):

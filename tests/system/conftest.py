@@ -12,7 +12,7 @@ from tests.support.bundles import input_mirror
 from tests.support.hosts.docker_release import current_docker_directory
 from tests.support.hosts.image_layers import image_layers
 from tests.support.hosts.releases import working_tree
-from tests.support.hosts.servers import server_wheels
+from tests.support.hosts.servers import laptop_wheels
 from tests.support.images import why_no_docker
 
 PROGRAMS = (
@@ -42,7 +42,7 @@ def pytest_collection_finish(session):
             current_docker_directory()
             image_layers()
             app_layers()
-            server_wheels()
+            laptop_wheels()
             input_mirror()
 
 

@@ -629,7 +629,7 @@ def test_released_node_installed_by_hand_is_put_back_and_then_upgraded(cluster, 
     install_by_hand(host, RELEASE_0_1)
     host.run("python3", "-m", "venv", "--without-pip", "/opt/orca/.venv").good()
     (site,) = host.path("/opt/orca/.venv/lib").glob("*/site-packages")
-    for wheel in server_wheels().iterdir():
+    for wheel in server_wheels(export_commit(LAST_RELEASE) / ".ci/constraints-node.txt").iterdir():
         shutil.unpack_archive(wheel, site, "zip")
     (site / "orca.pth").write_text("/opt/orca\n")
     host.run(old, "-m", "orca", "up", "--install", "--label", "disk=ssd").good()

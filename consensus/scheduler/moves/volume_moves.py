@@ -1,7 +1,6 @@
 """Decide where a volume group can move, and how far its replicas have come there."""
 
 from copy import deepcopy
-from typing import TypeAlias
 
 import msgspec
 
@@ -24,7 +23,7 @@ from orca.model.storage import local_volumes
 from orca.model.units import WallMs
 from orca.model.volume_view import MovePhase, describe_phase
 
-Runs: TypeAlias = dict[AllocationId, tuple[Phase, int, WallMs | None, WallMs | None]]
+type Runs = dict[AllocationId, tuple[Phase, int, WallMs | None, WallMs | None]]
 
 
 class StartProgress(msgspec.Struct, frozen=True, kw_only=True):

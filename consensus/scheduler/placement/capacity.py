@@ -142,7 +142,7 @@ class NodeTable:
         """Reserve `number` more allocations of `spec` on `node`, until the next `refresh` checks them."""
         self.adder(spec)(node, number)
 
-    def adder(self, spec: ServiceSpec) -> "Adder":
+    def adder(self, spec: ServiceSpec) -> Adder:
         """Return a faster `add` for many allocations of `spec`.
 
         The allocations get the GPUs passed in, or otherwise as many free ones as they request.
@@ -209,7 +209,7 @@ def build_node_table(state: ClusterState, beliefs: ObservedState) -> NodeTable:
 
 def _is_same(before: list[Any], now: Collection[Any]) -> bool:
     """Return whether both hold the identical objects in the same order."""
-    return len(before) == len(now) and all(map(operator.is_, before, now))
+    return len(before) == len(now) and all(map(operator.is_, before, now, strict=True))
 
 
 def source_of(spec: ServiceSpec) -> str:

@@ -6,7 +6,7 @@ rank and its zone's count, so the nodes are sorted once and a heap holds those a
 
 import heapq
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
-from typing import Final, TypeAlias
+from typing import Final
 
 from consensus.scheduler.placement.capacity import NodeTable
 from consensus.scheduler.placement.feasible import AllowedNodes, Usage, check_current_usage, check_node
@@ -15,7 +15,7 @@ from orca.model.ids import NodeId
 from orca.model.placement_constraint import attribute_of, parse_constraint
 from orca.model.spec import PlacementStrategy, ServiceSpec
 
-Key: TypeAlias = tuple[float, ...]
+type Key = tuple[float, ...]
 _FREE_MIN: Final = 0.01
 """The fraction of a node that ranking always counts as free, so that full nodes still differ by their replicas."""
 _OUTGOING_WEIGHT: Final = 2**-16

@@ -5,7 +5,6 @@ Every service that *needs* it joins its group, and groups are transitive.
 """
 
 from collections.abc import Iterable, Iterator
-from typing import TypeAlias
 
 from consensus.state.cluster import ClusterState
 from consensus.state.host_ties import is_single
@@ -17,8 +16,8 @@ from orca.model.job_derivation import is_run
 from orca.model.spec import MountKind, MountSpec, ServiceSpec
 from orca.model.storage import is_system_path
 
-Group: TypeAlias = tuple[ServiceSpec, ...]
-_Resource: TypeAlias = tuple[str, str]
+type Group = tuple[ServiceSpec, ...]
+type _Resource = tuple[str, str]
 
 
 def find_groups(specs: Iterable[ServiceSpec]) -> dict[ServiceId, Group]:

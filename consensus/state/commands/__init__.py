@@ -17,8 +17,6 @@ To add a command:
    and an invariant in `ClusterState.check_invariants`.
 """
 
-from typing import TypeAlias
-
 import msgspec
 
 from consensus.state.commands import base
@@ -144,7 +142,7 @@ from consensus.state.commands.volumes import (
 )
 from orca.errors import UNREADABLE, InvalidRequestError, PeerProtocolError
 
-Command: TypeAlias = (
+Command = (
     ServiceCommand
     | BeginDeploy
     | CommitPlan

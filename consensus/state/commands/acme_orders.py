@@ -1,7 +1,5 @@
 """Commands that configure the public CA and coordinate ACME orders."""
 
-from typing import TypeAlias
-
 from consensus.state.commands.base import Change, CommandPart, SystemCommand
 from consensus.state.commands.credentials import EncryptedEntry
 from orca.model.ids import NodeId, SecretId
@@ -58,4 +56,4 @@ class DropOrders(SystemCommand, frozen=True, kw_only=True, tag="drop_orders"):
     domains: tuple[str, ...]
 
 
-OrderCommand: TypeAlias = PutIssuer | OrderNow | ClaimOrder | SettleOrder | DropOrders
+OrderCommand = PutIssuer | OrderNow | ClaimOrder | SettleOrder | DropOrders

@@ -1,7 +1,5 @@
 """Commands that acknowledge, resolve and silence alerts, and manage custom rules."""
 
-from typing import TypeAlias
-
 from consensus.state.commands.base import Change
 from orca.model.custom_alert_rule import OwnRule
 from orca.model.ids import NodeId, ProjectName, ServiceId, SilenceId
@@ -53,6 +51,4 @@ class RemoveCustomRules(Change, frozen=True, kw_only=True, tag="remove_alert_rul
     names: tuple[str, ...]
 
 
-AlertCommand: TypeAlias = (
-    AcknowledgeAlerts | ResolveAlerts | SilenceAlerts | EndSilence | PutCustomRules | RemoveCustomRules
-)
+AlertCommand = AcknowledgeAlerts | ResolveAlerts | SilenceAlerts | EndSilence | PutCustomRules | RemoveCustomRules

@@ -1,7 +1,5 @@
 """The command that audits actions which have no command of their own."""
 
-from typing import TypeAlias
-
 from consensus.state.commands.base import Change
 
 
@@ -18,4 +16,4 @@ class RecordAuditEvent(Change, frozen=True, kw_only=True, tag="record_deed"):
     count: int = 1
 
 
-AuditCommand: TypeAlias = RecordAuditEvent
+AuditCommand = RecordAuditEvent

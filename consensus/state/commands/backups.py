@@ -1,7 +1,5 @@
 """Commands that schedule, claim and record automatic backups."""
 
-from typing import TypeAlias
-
 from consensus.state.commands.base import Change, SystemCommand
 from consensus.state.repository_records import RepositorySettings, RepositoryStatus, RestoreProgress
 from orca.model.ids import NodeId
@@ -68,5 +66,5 @@ class RecordRestoreProgress(_RunnerCommand, frozen=True, kw_only=True, tag="reco
     progress: RestoreProgress | None = None
 
 
-RepositoryCommand: TypeAlias = SetBackupRepository | ClaimRepository | RecordRepositoryStatus | RecordRestoreProgress
-BackupCommand: TypeAlias = PlanBackups | ClaimBackup | SettleBackup | RepositoryCommand
+RepositoryCommand = SetBackupRepository | ClaimRepository | RecordRepositoryStatus | RecordRestoreProgress
+BackupCommand = PlanBackups | ClaimBackup | SettleBackup | RepositoryCommand

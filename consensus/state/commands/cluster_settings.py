@@ -1,6 +1,6 @@
 """Commands that affect the whole cluster."""
 
-from typing import ClassVar, TypeAlias
+from typing import ClassVar
 
 from msgspec import UNSET, UnsetType
 
@@ -35,4 +35,4 @@ class BeginEpoch(Change, frozen=True, kw_only=True, tag="begin_epoch"):
     epoch: int
 
 
-ClusterCommand: TypeAlias = ChangeSettings | RaiseSchema | BeginEpoch
+ClusterCommand = ChangeSettings | RaiseSchema | BeginEpoch

@@ -1,7 +1,5 @@
 """Commands for tokens, CAs, encrypted secrets and webhooks. None of them carries a plaintext secret."""
 
-from typing import TypeAlias
-
 import msgspec
 
 from consensus.state.commands.base import Change, CommandPart
@@ -191,9 +189,7 @@ class RemoveWebhook(Change, frozen=True, kw_only=True, tag="remove_webhook"):
     webhook: WebhookId
 
 
-TokenCommand: TypeAlias = CreateJoinToken | RevokeJoinToken | CreateApiToken | RevokeApiToken
-AuthorityCommand: TypeAlias = PutAuthority | PutIngressAuthority | SetSigningAuthority | DropAuthority
-SecretCommand: TypeAlias = (
-    PutDataKey | WrapDataKey | DropDataKey | PutSecrets | ReencryptSecrets | DeleteSecrets | MoveSecret
-)
-WebhookCommand: TypeAlias = CreateWebhook | SettleWebhook | EnableWebhook | RemoveWebhook
+TokenCommand = CreateJoinToken | RevokeJoinToken | CreateApiToken | RevokeApiToken
+AuthorityCommand = PutAuthority | PutIngressAuthority | SetSigningAuthority | DropAuthority
+SecretCommand = PutDataKey | WrapDataKey | DropDataKey | PutSecrets | ReencryptSecrets | DeleteSecrets | MoveSecret
+WebhookCommand = CreateWebhook | SettleWebhook | EnableWebhook | RemoveWebhook

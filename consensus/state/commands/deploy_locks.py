@@ -1,7 +1,5 @@
 """Commands about deploy locks."""
 
-from typing import TypeAlias
-
 from consensus.state.commands.base import Change
 from orca.model.ids import ProjectName
 from orca.model.units import WallMs
@@ -25,4 +23,4 @@ class ReleaseLock(Change, frozen=True, kw_only=True, tag="release_lock"):
     lock: str = ""
 
 
-LockCommand: TypeAlias = AcquireLock | ReleaseLock
+LockCommand = AcquireLock | ReleaseLock

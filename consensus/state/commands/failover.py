@@ -1,13 +1,11 @@
 """Commands about projects whose volumes fail over. The scheduler changes their groups in its plans."""
 
-from typing import TypeAlias
-
 from consensus.state.commands.base import Change, SystemCommand
 from consensus.state.transfer_records import VolumeRef
 from orca.model.ids import NodeId, ProjectName
 from orca.model.units import WallMs
 
-LostSpan: TypeAlias = tuple[WallMs, WallMs]
+LostSpan = tuple[WallMs, WallMs]
 """The `data_at_ms` of a takeover, and the last write of the former owner."""
 
 
@@ -29,4 +27,4 @@ class RecordSetAside(SystemCommand, frozen=True, kw_only=True, tag="record_set_a
     lost_span: LostSpan | None = None
 
 
-FailoverCommand: TypeAlias = SwitchProject | RecordSetAside
+FailoverCommand = SwitchProject | RecordSetAside

@@ -1,7 +1,5 @@
 """Commands about the tags that a project follows."""
 
-from typing import TypeAlias
-
 from consensus.state.commands.base import Change, SystemCommand
 from consensus.state.following_records import TagRecord
 from orca.model.ids import ProjectName, ServiceId
@@ -23,4 +21,4 @@ class SkipImages(Change, frozen=True, kw_only=True, tag="skip_images"):
     project: ProjectName
 
 
-FollowingCommand: TypeAlias = RecordTags | SkipImages
+FollowingCommand = RecordTags | SkipImages

@@ -1,7 +1,5 @@
 """Lease commands. The leader stamps `clock_ms`, the lease clock; see `consensus.state.handlers.leases`."""
 
-from typing import TypeAlias
-
 from consensus.state.commands.base import CommandPart, SystemCommand
 from orca.model.ids import LeaseEpoch, LeaseName, NodeId
 
@@ -49,4 +47,4 @@ class ExpireLeases(SystemCommand, frozen=True, kw_only=True, tag="expire_leases"
     clock_ms: int
 
 
-LeaseCommand: TypeAlias = AcquireLease | RenewLeases | ReleaseLeases | ExpireLeases
+LeaseCommand = AcquireLease | RenewLeases | ReleaseLeases | ExpireLeases

@@ -1,6 +1,6 @@
 """Commands about nodes: admission, certificates, labels, drains, removal."""
 
-from typing import ClassVar, TypeAlias
+from typing import ClassVar
 
 import msgspec
 
@@ -117,7 +117,7 @@ class RemoveNode(Change, frozen=True, kw_only=True, tag="remove_node"):
     is_forced: bool = False
 
 
-NodeCommand: TypeAlias = (
+NodeCommand = (
     AdmitNode
     | RedeemJoinToken
     | RecordCertificate

@@ -1,7 +1,5 @@
 """Commands that manage notification channels and track deliveries."""
 
-from typing import TypeAlias
-
 from consensus.state.commands.base import Change, CommandPart, SystemCommand
 from orca.model.event import Severity
 from orca.model.ids import ChannelName, NodeId, ProjectName, SecretId
@@ -51,4 +49,4 @@ class SettleNotifications(SystemCommand, frozen=True, kw_only=True, tag="settle_
     alerts: tuple[str, ...]
 
 
-NotificationCommand: TypeAlias = PutChannel | RemoveChannel | ClaimNotifications | SettleNotifications
+NotificationCommand = PutChannel | RemoveChannel | ClaimNotifications | SettleNotifications

@@ -1,7 +1,5 @@
 """Commands by which users change the primary of a replicated database. The scheduler does so in its plans."""
 
-from typing import TypeAlias
-
 from consensus.state.commands.base import Change
 from orca.model.ids import NodeId, ServiceId
 
@@ -20,4 +18,4 @@ class ResetReplication(Change, frozen=True, kw_only=True, tag="reset_replication
     node: NodeId
 
 
-PostgresCommand: TypeAlias = SwitchPrimary | ResetReplication
+PostgresCommand = SwitchPrimary | ResetReplication

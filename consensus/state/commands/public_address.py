@@ -1,7 +1,5 @@
 """Commands for managed DNS zones and floating IPs."""
 
-from typing import TypeAlias
-
 import msgspec
 
 from consensus.state.commands.base import Change, SystemCommand
@@ -56,4 +54,4 @@ class RemoveFloatingIp(Change, frozen=True, kw_only=True, tag="remove_floating_i
     floating_ip: str
 
 
-PublicAddressCommand: TypeAlias = PutZone | RemoveZone | AdoptDomain | ReportZone | PutFloatingIp | RemoveFloatingIp
+PublicAddressCommand = PutZone | RemoveZone | AdoptDomain | ReportZone | PutFloatingIp | RemoveFloatingIp

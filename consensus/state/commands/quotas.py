@@ -1,7 +1,5 @@
 """Commands that manage project quotas."""
 
-from typing import TypeAlias
-
 from msgspec import UNSET, UnsetType
 
 from consensus.state.commands.base import Change
@@ -23,4 +21,4 @@ class RemoveQuota(Change, frozen=True, kw_only=True, tag="remove_quota"):
     project: ProjectName
 
 
-QuotaCommand: TypeAlias = SetQuota | RemoveQuota
+QuotaCommand = SetQuota | RemoveQuota

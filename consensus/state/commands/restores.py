@@ -1,7 +1,5 @@
 """Commands about the restore of a whole project."""
 
-from typing import TypeAlias
-
 import msgspec
 
 from consensus.state.commands.base import Change, SystemCommand
@@ -55,4 +53,4 @@ class ReportRestore(SystemCommand, frozen=True, kw_only=True, tag="report_restor
     failure: str = ""
 
 
-RestoreCommand: TypeAlias = RestoreProject | CancelRestore | ForgetReplacedData | ReportRestore
+RestoreCommand = RestoreProject | CancelRestore | ForgetReplacedData | ReportRestore

@@ -1,6 +1,6 @@
 """Service commands, and the scheduler's plans."""
 
-from typing import ClassVar, TypeAlias
+from typing import ClassVar
 
 import msgspec
 
@@ -198,7 +198,7 @@ class CommitPlan(SystemCommand, frozen=True, kw_only=True, tag="commit_plan"):
     hostnames: dict[ServiceId, tuple[str, ...]] = msgspec.field(default_factory=dict)
 
 
-ServiceCommand: TypeAlias = (
+ServiceCommand = (
     PutServices
     | ScaleService
     | StopService

@@ -1,7 +1,5 @@
 """Commands that share a domain between projects, or reserve one for the dashboard."""
 
-from typing import TypeAlias
-
 from consensus.state.commands.base import Change
 from orca.model.ids import ProjectName
 
@@ -26,4 +24,4 @@ class SetDashboardDomain(Change, frozen=True, kw_only=True, tag="set_dashboard_d
     dashboard_domain: str
 
 
-DomainCommand: TypeAlias = ShareDomain | UnshareDomain | SetDashboardDomain
+DomainCommand = ShareDomain | UnshareDomain | SetDashboardDomain

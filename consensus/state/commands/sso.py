@@ -1,7 +1,5 @@
 """Commands for single sign-on. None of them carries a plaintext secret."""
 
-from typing import TypeAlias
-
 from consensus.state.commands.base import Change
 from orca.model.ids import TokenId
 from orca.model.sso import SsoRule, SsoSettings
@@ -52,4 +50,4 @@ class RevokeSsoUser(Change, frozen=True, kw_only=True, tag="revoke_sso_user"):
     ends_all: bool = False
 
 
-SsoCommand: TypeAlias = PutSso | RemoveSso | PutSsoRule | RemoveSsoRule | SignIn | RevokeSsoUser
+SsoCommand = PutSso | RemoveSso | PutSsoRule | RemoveSsoRule | SignIn | RevokeSsoUser

@@ -1,7 +1,7 @@
 """Commands about the update of a project."""
 
 import enum
-from typing import ClassVar, TypeAlias
+from typing import ClassVar
 
 import msgspec
 
@@ -64,4 +64,4 @@ class ReportUpdate(SystemCommand, frozen=True, kw_only=True, tag="report_update"
     """Why the release was not at fault after all, which the return of the earlier one has shown."""
 
 
-UpdateCommand: TypeAlias = BeginUpdate | ReportUpdate
+UpdateCommand = BeginUpdate | ReportUpdate

@@ -1,7 +1,5 @@
 """Commands that move volumes, keep and promote standbys, and remove volumes."""
 
-from typing import TypeAlias
-
 import msgspec
 
 from consensus.state.commands.base import Change, SystemCommand
@@ -133,8 +131,8 @@ class ReportCleanup(SystemCommand, frozen=True, kw_only=True, tag="report_volume
     last_write_at_ms: WallMs | None = None
 
 
-MoveCommand: TypeAlias = (
+MoveCommand = (
     MoveVolume | CancelMove | PromoteStandby | ReportMoveProgress | BeginSwitch | SwitchOwner | FinishMove | FailMove
 )
-StandbyCommand: TypeAlias = SetStandby | RemoveStandby | ExtendStandby | ReportRefresh
-CleanupCommand: TypeAlias = RemoveVolume | ReportCleanup
+StandbyCommand = SetStandby | RemoveStandby | ExtendStandby | ReportRefresh
+CleanupCommand = RemoveVolume | ReportCleanup

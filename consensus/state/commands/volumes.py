@@ -1,7 +1,5 @@
 """Commands that record where volumes are and resolve their loss."""
 
-from typing import TypeAlias
-
 import msgspec
 
 from consensus.state.commands.base import Change, CommandPart, SystemCommand
@@ -61,6 +59,4 @@ class AcceptEmptyVolumes(Change, frozen=True, kw_only=True, tag="accept_empty_vo
     reservations: tuple[Reservation, ...] = ()
 
 
-VolumeCommand: TypeAlias = (
-    ReserveVolumes | ConfirmVolume | ReportMissingVolume | RecordVolumeBackup | AcceptEmptyVolumes
-)
+VolumeCommand = ReserveVolumes | ConfirmVolume | ReportMissingVolume | RecordVolumeBackup | AcceptEmptyVolumes

@@ -2,7 +2,7 @@
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection, Container, Iterable, Mapping
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from orca.model.allocation import Allocation, AllocationStatus
 from orca.model.core_api_view import ServiceView
@@ -10,7 +10,7 @@ from orca.model.ids import AllocationId, NodeId, ServiceId
 from orca.model.spec import ServiceSpec
 from orca.model.units import WallMs
 
-StatusOf: TypeAlias = Callable[[AllocationId], AllocationStatus | None]
+type StatusOf = Callable[[AllocationId], AllocationStatus | None]
 
 
 class StandbyCopy(NamedTuple):

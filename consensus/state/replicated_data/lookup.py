@@ -1,7 +1,6 @@
 """Find the replicated data of a service or volume. This is the only module that lists the kinds."""
 
 from collections.abc import Collection
-from typing import TypeAlias
 
 from consensus.postgres.group import PostgresGroup
 from consensus.state.cluster import ClusterState
@@ -14,7 +13,7 @@ from consensus.state.transfer_queries import standbys_of
 from orca.model.allocation import Allocation
 from orca.model.ids import NodeId, ProjectName, ServiceId, display_name
 
-GroupRecord: TypeAlias = PostgresGroup
+type GroupRecord = PostgresGroup
 """What the state stores about a `MemberGroup`."""
 
 

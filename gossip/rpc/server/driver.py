@@ -167,7 +167,7 @@ class _Connection:
             while True:
                 try:
                     data = await self._stream.receive_some(_RECEIVE_BYTES)
-                except (trio.BrokenResourceError, trio.ClosedResourceError):
+                except trio.BrokenResourceError, trio.ClosedResourceError:
                     return
                 if not data:
                     return
@@ -200,7 +200,7 @@ class _Connection:
                 except trio.TooSlowError:
                     self._end("slow_reader")
                     return
-                except (trio.BrokenResourceError, trio.ClosedResourceError):
+                except trio.BrokenResourceError, trio.ClosedResourceError:
                     self._scope.cancel()
                     return
             self._queue.popleft()
@@ -226,7 +226,7 @@ class _Connection:
             return
         self._enqueue(_QueuedOutput(record, is_record=True))
 
-    def _enqueue(self, waiting: "_QueuedOutput") -> None:
+    def _enqueue(self, waiting: _QueuedOutput) -> None:
         self._queue.append(waiting)
         self._has_more.set()
 

@@ -7,7 +7,7 @@ backend are handled here. This module also encodes replies and records; the driv
 """
 
 import hmac
-from typing import Final, TypeAlias
+from typing import Final
 
 import msgspec
 
@@ -72,7 +72,7 @@ class Close(msgspec.Struct, frozen=True):
     cause: str
 
 
-Action: TypeAlias = Send | Perform | Close
+type Action = Send | Perform | Close
 
 
 class Session:

@@ -27,7 +27,7 @@ class HostCheck:
     """`docker` is None on a node without it."""
 
     def __init__(
-        self, context: NodeContext, facts: Callable[[], NodeFacts], web_ports: WebPorts, docker: "DockerRuntime | None"
+        self, context: NodeContext, facts: Callable[[], NodeFacts], web_ports: WebPorts, docker: DockerRuntime | None
     ) -> None:
         self._context = context
         self._facts = facts

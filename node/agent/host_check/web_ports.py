@@ -37,7 +37,7 @@ async def firewall_findings(name: str, ports: Sequence[int]) -> dict[int, Findin
     return found
 
 
-async def holder_findings(name: str, web_ports: WebPorts, docker: "DockerRuntime | None") -> list[Finding]:
+async def holder_findings(name: str, web_ports: WebPorts, docker: DockerRuntime | None) -> list[Finding]:
     """Say who has each port that the ingress lacks, and how to hand it over."""
     found = []
     for port, scheme in web_ports.schemes.items():
@@ -57,7 +57,7 @@ async def holder_findings(name: str, web_ports: WebPorts, docker: "DockerRuntime
     return found
 
 
-async def _describe_holder(port: int, docker: "DockerRuntime | None") -> tuple[str, str]:
+async def _describe_holder(port: int, docker: DockerRuntime | None) -> tuple[str, str]:
     """Return who listens on `port`, and the start of a sentence that says how to free it."""
     publisher = None
     if docker is not None:

@@ -8,7 +8,7 @@ read as ordinary entries of a Raft group that never changed.
 """
 
 import struct
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -28,8 +28,6 @@ from node.store.raft_log_store import create_log_file, has_log_file
 from node.store.transaction import Database, ReadView, WriteView
 from orca.errors import UNREADABLE, StoreCorruptError
 from orca.model.ids import LogIndex, Term
-
-T = TypeVar("T", bound=msgspec.Struct)
 
 RECORD_VERSION: Final = 1
 _ENTRY_HEAD: Final = struct.Struct(">BBQ")  # version, kind, term
@@ -149,7 +147,7 @@ class LmdbLog:
             )
         return Snapshot(meta=record.meta, payload=payload)
 
-    def _read_record(self, view: ReadView, key: bytes, kind: type[T]) -> T | None:
+    def _read_record[T: msgspec.Struct](self, view: ReadView, key: bytes, kind: type[T]) -> T | None:
         record = view.get(Database.RAFT, key)
         if record is None:
             return None

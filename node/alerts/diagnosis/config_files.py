@@ -30,7 +30,7 @@ class ConfigFiles:
             try:
                 await self.sharing.ensure((digest,))
                 texts.append(await trio.to_thread.run_sync(self._head, digest))
-            except (OrcaError, OSError):
+            except OrcaError, OSError:
                 continue
         return texts
 

@@ -23,7 +23,7 @@ def plain_line(text: str) -> str:
     try:
         # Only the first record counts if threads have written several on one line.
         return _from_record(json.JSONDecoder().raw_decode(text)[0]) or text
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return text
 
 

@@ -51,7 +51,7 @@ class ReportEndpoints:
         return lines_response(self._updates(call.caller, report))
 
     @asynccontextmanager
-    async def _updates(self, caller: Caller, report: IncidentReport) -> AsyncGenerator[AsyncIterator[bytes], None]:
+    async def _updates(self, caller: Caller, report: IncidentReport) -> AsyncGenerator[AsyncIterator[bytes]]:
         send, receive = trio.open_memory_channel[AccountUpdate](2)
 
         async def write() -> None:

@@ -223,7 +223,7 @@ class LocalModel:
             return await self._receive.receive()
         return None
 
-    async def _answer(self, talk: "_WorkerConnection", asked: _PendingRequest) -> None:
+    async def _answer(self, talk: _WorkerConnection, asked: _PendingRequest) -> None:
         if not asked.is_wanted:
             return
         answer = await talk.ask(msgspec.json.encode(asked.request), self._hung_after_s)
@@ -265,7 +265,7 @@ class LocalModel:
         )
 
     @asynccontextmanager
-    async def _process(self) -> AsyncGenerator["_WorkerConnection", None]:
+    async def _process(self) -> AsyncGenerator[_WorkerConnection]:
         """Start a worker process, and kill it on exit."""
         async with helper_process(
             self._command, start_error=lambda reason: NotAvailableError(f"cannot start the model process: {reason}")
@@ -293,7 +293,7 @@ class _WorkerConnection:
             try:
                 await self._stdin.send_all(line + b"\n")
                 return await self._receive()
-            except (trio.BrokenResourceError, trio.ClosedResourceError):
+            except trio.BrokenResourceError, trio.ClosedResourceError:
                 raise NotAvailableError(await self._exit_reason()) from None
         raise NotAvailableError("the model timed out, and its process was killed")
 

@@ -58,7 +58,7 @@ def _idle_cores(most: int) -> int:
     return max(1, min(most, int(idle + 0.25)))
 
 
-def _read(lines: "queue.Queue[bytes]") -> None:
+def _read(lines: queue.Queue[bytes]) -> None:
     while line := sys.stdin.buffer.readline(LINE_BYTES_MAX):
         lines.put(line)
     os._exit(0)
@@ -77,7 +77,7 @@ def _limit_resources(memory_bytes_max: int) -> None:
         resource.setrlimit(kind, (most, most))
 
 
-def _open(opening: LoadRequest) -> "Engine | Answer":
+def _open(opening: LoadRequest) -> Engine | Answer:
     """Return the loaded model, or the response that says why it was not tried."""
     try:
         needed = needed_bytes(Path(opening.model).stat().st_size)

@@ -65,7 +65,7 @@ def send(errand: SendRequest) -> SendResult:
     return SendResult(problem=said.replace(rest, "…"))
 
 
-def common_target(address: str) -> "NotifyBase | None":
+def common_target(address: str) -> NotifyBase | None:
     """Instantiate the plugin for a common scheme directly; return None to fall back to Apprise's lookup."""
     place = _PLUGINS.get(address.partition("://")[0].lower())
     if place is None:

@@ -3,7 +3,7 @@
 import math
 from collections.abc import Awaitable, Callable, Collection, Hashable, Iterable
 from dataclasses import dataclass
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 import trio
 from msgspec.structs import replace
@@ -23,7 +23,6 @@ QUEUED_MAX: Final = 16
 WRITES_MAX: Final = 5
 """For one occurrence of an alert, so that an error whose words keep changing cannot keep the model running."""
 RETRY_S: Final = 60.0
-_Value = TypeVar("_Value")
 
 ReadIncident = Callable[[str, Collection[ProjectName]], Awaitable[tuple[AlertView, IncidentReport]]]
 """Returns the alert with an ID and its report, as seen from some projects or from all. Raises OrcaError."""
@@ -163,7 +162,7 @@ class Summarizer:
         return result.prose if result is not None and trio.current_time() < result.expires_at else None
 
 
-def _remember(kept: dict[Hashable, _Value], key: Hashable, value: _Value) -> None:
+def _remember[ValueT, Value](kept: dict[Hashable, ValueT], key: Hashable, value: ValueT) -> None:
     kept.pop(key, None)
     kept[key] = value
     if len(kept) > KEPT_MAX:

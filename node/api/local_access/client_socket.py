@@ -30,7 +30,7 @@ class Endpoint(NamedTuple):
     port: int
 
     @classmethod
-    def parse(cls, host: str, port: int) -> "Endpoint":
+    def parse(cls, host: str, port: int) -> Endpoint:
         """Return the endpoint, with an IPv4-mapped address converted to IPv4."""
         address = ip_address(host.partition("%")[0])
         return cls((isinstance(address, IPv6Address) and address.ipv4_mapped) or address, port)

@@ -135,7 +135,7 @@ def _account(uid: int) -> tuple[str, list[int]]:
 def _group_id(group: str) -> int:
     try:
         return int(group) if group.isdecimal() else grp.getgrnam(group).gr_gid
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         raise InvalidConfigError(
             f"api.admin_group is {group!r}, but this host has no such group",
             hint="create it with `sudo groupadd`, or correct the setting",

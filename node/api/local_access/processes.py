@@ -62,7 +62,7 @@ class ProcessFinder:
                     continue
             except PermissionError:
                 unreadable.add(pid)
-            except (FileNotFoundError, ProcessLookupError):
+            except FileNotFoundError, ProcessLookupError:
                 continue
             else:
                 if pid not in self._recent:

@@ -45,7 +45,7 @@ class PreparedBackup(msgspec.Struct, frozen=True, kw_only=True):
         return f"Prepared(index={self.moment.index})"
 
 
-def write(prepared: PreparedBackup, sink: "Sink") -> None:
+def write(prepared: PreparedBackup, sink: Sink) -> None:
     """Write the encrypted archive to `sink`. Blocks about 1 s per 100 MB. Raises OSError and errors of `sink`."""
     from orca.backup import Backup, write_backup
 

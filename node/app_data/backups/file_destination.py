@@ -156,7 +156,7 @@ def _key(job: Job) -> str:
     return "" if job.item is None else job.item.key
 
 
-async def _with_stall_timeout(chunks: AsyncIterator[bytes], stall: trio.CancelScope) -> AsyncGenerator[bytes, None]:
+async def _with_stall_timeout(chunks: AsyncIterator[bytes], stall: trio.CancelScope) -> AsyncGenerator[bytes]:
     """Yield `chunks`, extending the deadline with each."""
     async for chunk in chunks:
         stall.deadline = trio.current_time() + STALL_S

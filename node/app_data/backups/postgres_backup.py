@@ -132,7 +132,7 @@ async def run_script(open_exec: OpenExec, name: str, script: str, *arguments: st
     return output.decode(errors="replace")
 
 
-async def script_output(open_exec: OpenExec, name: str, script: str, *arguments: str) -> AsyncGenerator[bytes, None]:
+async def script_output(open_exec: OpenExec, name: str, script: str, *arguments: str) -> AsyncGenerator[bytes]:
     """Yield the output of a shell script, then raise ConflictError if it failed."""
     said = b""
     async with open_exec(ExecRequest(command=("sh", "-c", script, "sh", *arguments))) as session:

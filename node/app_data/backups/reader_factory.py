@@ -4,7 +4,6 @@ from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import AbstractAsyncContextManager, ExitStack, suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import TypeAlias
 
 from node.app_data.backups.omissions import Servers
 from node.app_data.backups.postgres_backup import (
@@ -28,7 +27,7 @@ from orca.model.ids import AllocationId
 from orca.model.spec import RuntimeKind, ServiceSpec
 from orca.model.storage import volumes_of
 
-Exec: TypeAlias = Callable[[AllocationId, ExecRequest], AbstractAsyncContextManager[ExecSession]]
+type Exec = Callable[[AllocationId, ExecRequest], AbstractAsyncContextManager[ExecSession]]
 
 
 @dataclass(frozen=True, kw_only=True)

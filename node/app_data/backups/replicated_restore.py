@@ -34,7 +34,7 @@ class ReplicatedRestore:
             )
         return survivor if survivor in state.volumes[self.volume].lost else None
 
-    async def reset_after(self, pieces: AsyncIterator[bytes]) -> AsyncGenerator[bytes, None]:
+    async def reset_after(self, pieces: AsyncIterator[bytes]) -> AsyncGenerator[bytes]:
         """Pass a backup on, and end replication once all of it has arrived, before the volume changes."""
         async for piece in pieces:
             yield piece

@@ -32,7 +32,7 @@ class RestoreLocks:
             raise ConflictError(f"volume {volume} is being restored", hint="try again when the restore has finished")
 
     @contextmanager
-    def lock(self, project: ProjectName, volume: str) -> Generator[None, None, None]:
+    def lock(self, project: ProjectName, volume: str) -> Generator[None]:
         """Lock the volume for the duration of a restore. Raises ConflictError."""
         self.check_free(project, volume)
         self._ends[project, volume] = trio.Event()

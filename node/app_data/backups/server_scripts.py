@@ -57,7 +57,7 @@ async def running_databases(open_exec: OpenExec) -> set[Database]:
 
 
 @asynccontextmanager
-async def mysql_tables_locked(open_exec: OpenExec) -> AsyncGenerator[bool, None]:
+async def mysql_tables_locked(open_exec: OpenExec) -> AsyncGenerator[bool]:
     """Let running statements finish and hold back new writes. Yield whether that worked.
 
     Engines such as MyISAM have no log, so a pause in the middle of a statement would leave a table damaged.

@@ -9,7 +9,7 @@ import tarfile
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from contextlib import AbstractAsyncContextManager
 from functools import partial
-from typing import IO, Final, TypeAlias, cast
+from typing import IO, Final, cast
 
 import trio
 
@@ -19,7 +19,7 @@ from node.runtime.volume_tar_validation import CHUNK_BYTES
 from orca.errors import NotAvailableError
 
 _END: Final = bytes(2 * tarfile.BLOCKSIZE)
-_Write: TypeAlias = Callable[[bytes], object]
+type _Write = Callable[[bytes], object]
 
 
 def read_entries(pieces: Iterator[bytes]) -> Iterator[tuple[tarfile.TarInfo, Iterator[bytes]]]:

@@ -30,7 +30,7 @@ def unwrap_single_exception() -> Iterator[None]:
 
 
 @asynccontextmanager
-async def stream_from_thread(write: "Callable[[Sink], None]") -> AsyncGenerator[AsyncIterator[bytes], None]:
+async def stream_from_thread(write: Callable[[Sink], None]) -> AsyncGenerator[AsyncIterator[bytes]]:
     """Run `write` in a thread and yield an iterator over its output.
 
     The iterator raises if the writer failed, so that truncated output cannot pass for complete.
@@ -47,8 +47,8 @@ async def stream_from_thread(write: "Callable[[Sink], None]") -> AsyncGenerator[
 
 @asynccontextmanager
 async def stream_from_task(
-    source: AsyncGenerator[bytes, None], *, keeps_error: bool = False
-) -> AsyncGenerator[AsyncIterator[bytes], None]:
+    source: AsyncGenerator[bytes], *, keeps_error: bool = False
+) -> AsyncGenerator[AsyncIterator[bytes]]:
     """Like `stream_from_thread`, for a generator that holds cancel scopes and so needs a task of its own.
 
     With `keeps_error`, its error is raised as it is, and not as an interruption that may be worth a retry.
@@ -74,7 +74,7 @@ async def stream_from_task(
             nursery.cancel_scope.cancel()
 
 
-async def gzipped(pieces: AsyncIterator[bytes]) -> AsyncGenerator[bytes, None]:
+async def gzipped(pieces: AsyncIterator[bytes]) -> AsyncGenerator[bytes]:
     """Compress a stream."""
     deflater = zlib.compressobj(level=1, wbits=31)
     async for piece in pieces:
@@ -83,7 +83,7 @@ async def gzipped(pieces: AsyncIterator[bytes]) -> AsyncGenerator[bytes, None]:
 
 
 async def _send(
-    write: "Callable[[Sink], None]", sender: "trio.MemorySendChannel[bytes]", failures: "list[Exception]"
+    write: Callable[[Sink], None], sender: trio.MemorySendChannel[bytes], failures: list[Exception]
 ) -> None:
     def work() -> None:
         channel = _Channel(sender)
@@ -99,9 +99,7 @@ async def _send(
             failures.append(error)
 
 
-async def _received(
-    receiver: "trio.MemoryReceiveChannel[bytes]", failures: "list[Exception]"
-) -> AsyncGenerator[bytes, None]:
+async def _received(receiver: trio.MemoryReceiveChannel[bytes], failures: list[Exception]) -> AsyncGenerator[bytes]:
     async for piece in receiver:
         yield piece
     if failures:
@@ -112,7 +110,7 @@ async def _received(
 class _Channel:
     """Sink that passes a thread's output to a task, with backpressure."""
 
-    def __init__(self, sender: "trio.MemorySendChannel[bytes]") -> None:
+    def __init__(self, sender: trio.MemorySendChannel[bytes]) -> None:
         self._sender = sender
         self._buffer = bytearray()
 

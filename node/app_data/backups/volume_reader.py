@@ -3,7 +3,7 @@
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TYPE_CHECKING
 
 import trio
 
@@ -47,14 +47,14 @@ class BaseBackupReader:
         """Do nothing, because nothing is kept."""
 
     @asynccontextmanager
-    async def open(self) -> AsyncGenerator[AsyncIterator[bytes], None]:
+    async def open(self) -> AsyncGenerator[AsyncIterator[bytes]]:
         """Stream the files under `volume/`, once. The iterator raises OrcaError unless the archive is usable."""
         target, path, _ = self.directory
         others = script_output(self.open_exec, "tar", OTHER_FILES, target, path if path == "." else f"./{path}")
         database = script_output(self.open_exec, "pg_basebackup", BASE_BACKUP)
         async with stream_from_task(others) as other_files, stream_from_task(database) as database_files:
 
-            def copy(sink: "Sink") -> None:
+            def copy(sink: Sink) -> None:
                 sources = [
                     (FILES, iterate_in_thread(other_files)),
                     (f"{FILES}/{path}", iterate_in_thread(database_files)),
@@ -103,10 +103,10 @@ class SnapshotReader:
         return self._stream()
 
     @asynccontextmanager
-    async def _stream(self) -> AsyncGenerator[AsyncIterator[bytes], None]:
+    async def _stream(self) -> AsyncGenerator[AsyncIterator[bytes]]:
         async with self.snapshot.open() as files:
 
-            def copy(sink: "Sink") -> None:
+            def copy(sink: Sink) -> None:
                 copy_tars([("", iterate_in_thread(files))], sink.write, self.summary)
                 try:
                     trio.from_thread.run_sync(self._check_consistent)
@@ -128,4 +128,4 @@ class SnapshotReader:
         )
 
 
-VolumeReader: TypeAlias = BaseBackupReader | SnapshotReader
+type VolumeReader = BaseBackupReader | SnapshotReader

@@ -189,7 +189,7 @@ class VolumeBackups:
         is_live: bool,
         before: str,
         report_omissions: Callable[[Sequence[str]], object] = len,
-    ) -> AsyncGenerator[AsyncIterator[bytes], None]:
+    ) -> AsyncGenerator[AsyncIterator[bytes]]:
         """Stream the volume, encrypted to the recovery key. The shell command `before` first runs in a replica.
 
         Raises ConflictError without a recovery key, if it is not the recorded volume, or if no consistent copy can be
@@ -322,9 +322,7 @@ class VolumeBackups:
             )
 
     @asynccontextmanager
-    async def _read(
-        self, data: VolumeData, project: ProjectName, volume: str
-    ) -> AsyncGenerator[AsyncIterator[bytes], None]:
+    async def _read(self, data: VolumeData, project: ProjectName, volume: str) -> AsyncGenerator[AsyncIterator[bytes]]:
         async with data.read(project, self.host_path(project, volume) or volume) as tar:
             await self._check_identity(data, project, volume)  # Docker creates a volume that vanished meanwhile
             yield tar
@@ -342,7 +340,7 @@ class VolumeBackups:
     @asynccontextmanager
     async def _encrypted(
         self, files: AbstractAsyncContextManager[AsyncIterator[bytes]], recipient: str, about: VolumeContents
-    ) -> AsyncGenerator[AsyncIterator[bytes], None]:
+    ) -> AsyncGenerator[AsyncIterator[bytes]]:
         async with (
             files as tar,
             stream_from_thread(partial(_write, recipient, about, tar)) as pieces,
@@ -350,7 +348,7 @@ class VolumeBackups:
         ):
             yield recorded
 
-    async def _recorded(self, pieces: AsyncIterator[bytes], about: VolumeContents) -> AsyncGenerator[bytes, None]:
+    async def _recorded(self, pieces: AsyncIterator[bytes], about: VolumeContents) -> AsyncGenerator[bytes]:
         async for piece in pieces:
             yield piece
         with trio.move_on_after(RECORD_TIMEOUT_S), suppress(OrcaError):  # a backup needs no quorum
@@ -518,7 +516,7 @@ class VolumeBackups:
             )
 
 
-def _write(recipient: str, about: VolumeContents, tar: AsyncIterator[bytes], sink: "Sink") -> None:
+def _write(recipient: str, about: VolumeContents, tar: AsyncIterator[bytes], sink: Sink) -> None:
     from orca.backup import write_volume
 
     write_volume(sink, recipient, about, iterate_in_thread(tar))

@@ -3,7 +3,7 @@
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from node.api.permissions import ADMIN, Permission, Scope
 from node.api.routing import WRITE_ERRORS, Call, NoBody, NoQuery, route
@@ -21,7 +21,6 @@ from orca.model.backup_repository import (
     VolumeRestoreRequest,
 )
 
-T = TypeVar("T")
 _ERRORS: Final = tuple(
     dict.fromkeys(
         (InvalidRequestError, NotFoundError, ConflictError, NotAvailableError, NodeUnreachableError, *WRITE_ERRORS)
@@ -132,7 +131,7 @@ class RepositoryEndpoints:
     async def cancel_restore(self, call: Call[NoQuery, NoBody]) -> RepositoryReply:
         return await self.operations.cancel_restore()
 
-    async def _forward(
+    async def _forward[T](
         self, call: Call[NoQuery, Any], send: Callable[[RepositoryCalls], Awaitable[T]], url: str = ""
     ) -> T | None:
         if call.far is None or (node := self.operations.executor(url)) is None:

@@ -64,7 +64,7 @@ class BackupEndpoints:
         return StreamResponse(headers=(("content-type", MEDIA), ("cache-control", "no-store")), content=content)
 
     @asynccontextmanager
-    async def _relay_from_member(self, call: Call[NoQuery, NoBody]) -> AsyncGenerator[AsyncIterator[bytes], None]:
+    async def _relay_from_member(self, call: Call[NoQuery, NoBody]) -> AsyncGenerator[AsyncIterator[bytes]]:
         assert call.far is not None, "checked by the caller"
         reasons = []
         for node in self.secrets.sealers():

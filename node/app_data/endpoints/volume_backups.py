@@ -124,7 +124,7 @@ class VolumeEndpoints:
 @asynccontextmanager
 async def _remote_backup(
     call: Call[SaveQuery, NoBody], home: NodeId, report_omissions: Callable[[Sequence[str]], object]
-) -> AsyncGenerator[AsyncIterator[bytes], None]:
+) -> AsyncGenerator[AsyncIterator[bytes]]:
     assert call.far is not None, "checked by the caller"
     project, volume, query = ProjectName(call.path["project"]), call.path["name"], call.query
     async with (

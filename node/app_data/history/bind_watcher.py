@@ -67,7 +67,7 @@ class BindWatcher:
                 self._writes.popitem()[1].close()
 
     @asynccontextmanager
-    async def keeping_host_writes(self) -> AsyncGenerator[None, None]:
+    async def keeping_host_writes(self) -> AsyncGenerator[None]:
         """Carry the host's files over while the block makes the store's replacement its live data."""
         async with self._lock:
             give_up_at = trio.current_time() + UPLOAD_WAIT_S
@@ -88,7 +88,7 @@ class BindWatcher:
                     await self._store.sync()
 
     @contextmanager
-    def _reporting_failure(self, volume: VolumeRef) -> Generator[None, None, None]:
+    def _reporting_failure(self, volume: VolumeRef) -> Generator[None]:
         """Let an undo go on after an error, such as a full pool. The snapshot of the failed update has the files."""
         try:
             yield

@@ -1,7 +1,7 @@
 """Ask the owner of a project's volumes about its snapshots: the messages and the client of `Purpose.HISTORY`."""
 
 from collections.abc import Awaitable, Callable
-from typing import Final, TypeAlias
+from typing import Final
 
 import msgspec
 
@@ -60,8 +60,8 @@ class HistoryReply(msgspec.Struct, frozen=True, kw_only=True):
     found: FoundSnapshot | None = None
 
 
-Query: TypeAlias = ListSnapshots | PinForRelease | FindSnapshot
-HistoryRpc: TypeAlias = Rpc[Query, HistoryReply]
+type Query = ListSnapshots | PinForRelease | FindSnapshot
+type HistoryRpc = Rpc[Query, HistoryReply]
 
 
 def history_rpc(mesh: Mesh, handle: Callable[[Query], Awaitable[HistoryReply]]) -> HistoryRpc:

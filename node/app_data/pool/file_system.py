@@ -73,7 +73,7 @@ class PoolLocation:
         advance = _host_disk(place.resolve()).advance_bytes(0)
         return min(self.room_bytes(), max(HEADROOM_BYTES, self._free_bytes_min, advance))
 
-    async def open(self) -> "Pool":
+    async def open(self) -> Pool:
         """Mount the pool, after creating it if needed. Raises ConflictError."""
         missing = await on_disk(missing_prerequisite)
         if missing:
@@ -277,7 +277,7 @@ class Pool:
             await self.history_reserve.renew()
 
     @contextmanager
-    def writing(self) -> Generator[None, None, None]:
+    def writing(self) -> Generator[None]:
         """Mark an operation that waits for the disk."""
         self._pending_writes += 1
         try:

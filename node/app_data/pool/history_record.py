@@ -82,7 +82,7 @@ class History(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
             entry.clock_until_ms and entry.taken_ms - PATIENCE_MS <= at_ms < entry.at_ms for entry in self.entries
         )
 
-    def with_reading(self, now_ms: WallMs) -> "History":
+    def with_reading(self, now_ms: WallMs) -> History:
         """Record how far a clock that was set back has come. If that was a mistake, other times keep their meaning."""
         entries = list(self.entries)
         for position, entry in enumerate(entries):
@@ -94,13 +94,13 @@ class History(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         """Return the entry that was pinned for `release`."""
         return next((self.entry_of(pin.snapshot) for pin in self.pins if pin.release == release), None)
 
-    def with_entry(self, snapshot: SnapshotId, at_ms: WallMs) -> "History":
+    def with_entry(self, snapshot: SnapshotId, at_ms: WallMs) -> History:
         """Add a later snapshot. If the clock was set back, it counts as no earlier than the one before it."""
         ordered_ms = max(at_ms, self.entries[-1].current_until_ms) if self.entries else at_ms
         entry = Entry(snapshot, ordered_ms, ordered_ms, None if ordered_ms == at_ms else at_ms)
         return replace(self, entries=(*self.entries, entry))
 
-    def redated(self, now_ms: WallMs) -> "History":
+    def redated(self, now_ms: WallMs) -> History:
         """Bring back the entries that are dated in the future, where no restore would find them.
 
         Those from after the clock was corrected get their own times. One from a clock that was ahead gets the time of
@@ -119,7 +119,7 @@ class History(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
             moved.append(Entry(entry.snapshot, at_ms, at_ms, entry.taken_ms, entry.clock_until_ms))
         return replace(self, entries=(*past, *reversed(moved)))
 
-    def with_current(self, snapshot: SnapshotId | None, until_ms: WallMs | None) -> "History":
+    def with_current(self, snapshot: SnapshotId | None, until_ms: WallMs | None) -> History:
         """Record that the data was still that of `snapshot`, the newest, at `until_ms`."""
         if not self.entries or until_ms is None:
             return self
@@ -128,7 +128,7 @@ class History(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
             return self
         return replace(self, entries=(*self.entries[:-1], replace(last, current_until_ms=until_ms)))
 
-    def with_pins(self, added: Iterable[Pin]) -> "History":
+    def with_pins(self, added: Iterable[Pin]) -> History:
         """Add pins. Of two for the same release or snapshot, the one that lasts longer stays."""
         pins = {_subject_of(pin): pin for pin in self.pins}
         snapshots = self.snapshots
@@ -148,7 +148,7 @@ class History(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         other_pins = [pin for pin in latest_first if not pin.release]
         return replace(self, pins=(*release_pins[:RELEASE_PINS_MAX], *other_pins[:PINS_MAX]))
 
-    def only(self, snapshots: Collection[SnapshotId]) -> "History":
+    def only(self, snapshots: Collection[SnapshotId]) -> History:
         """Drop all but `snapshots`."""
         return History(
             entries=tuple(entry for entry in self.entries if entry.snapshot in snapshots),

@@ -105,7 +105,7 @@ class MemberRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
         """Return whether the data of `group`, a later version, is known to have all that the newest snapshot has."""
         return self.newest is not None and group.descends_from(self.newest) and not self.may_have_diverged(group)
 
-    def adopted(self, group: FailoverGroup) -> "MemberRecord":
+    def adopted(self, group: FailoverGroup) -> MemberRecord:
         """Return the record under a later version of the group, without the data that the group has left behind."""
         # A restarted node replays old versions. Going back to one would let a replaced owner confirm writes again.
         if group.version <= self.group.version:
@@ -161,7 +161,7 @@ class MemberRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
         number = newest.number + 1 if newest.epoch == self.group.epoch else 1
         return SnapshotId(self.group.epoch, number)
 
-    def with_found(self, snapshot: SnapshotId | None) -> "MemberRecord":
+    def with_found(self, snapshot: SnapshotId | None) -> MemberRecord:
         """Return the record after a restart, given the newest complete snapshot in the member's directory.
 
         A standby may have a snapshot that the owner had yet to record. If the owner forgot it, it would give the same
@@ -175,7 +175,7 @@ class MemberRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
             return self
         return replace(self, snapshots=(*self.snapshots, snapshot), seal=0)
 
-    def with_wrong_patch(self, release: str) -> "MemberRecord":
+    def with_wrong_patch(self, release: str) -> MemberRecord:
         """Return the record with what another member says about a wrong patch."""
         return replace(self, wrong_patch_in=release) if release == VERSION and self.trusts_patches else self
 
@@ -196,17 +196,17 @@ class MemberRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
                 return ancestor.patch
         return 0
 
-    def with_current(self, snapshot: SnapshotId | None, until_ms: WallMs | None) -> "MemberRecord":
+    def with_current(self, snapshot: SnapshotId | None, until_ms: WallMs | None) -> MemberRecord:
         """Return the record with the knowledge that `snapshot` still had everything at `until_ms`."""
         return replace(self, history=self.history.with_current(snapshot, until_ms))
 
-    def with_history(self, history: History, in_use: Collection[SnapshotId]) -> "MemberRecord":
+    def with_history(self, history: History, in_use: Collection[SnapshotId]) -> MemberRecord:
         """Return the record with a part of its history. The snapshots of the rest go, unless something needs them."""
         dropped = set(self.history.snapshots).difference(history.snapshots, in_use)
         remaining = (snapshot for snapshot in self.snapshots if snapshot not in dropped)
         return replace(self, history=history).thinned(self.holdings, remaining)
 
-    def thinned(self, holdings: Holdings, in_use: Iterable[SnapshotId]) -> "MemberRecord":
+    def thinned(self, holdings: Holdings, in_use: Iterable[SnapshotId]) -> MemberRecord:
         """Keep only the newest snapshot, the history, those in use, and the parents of the next increments."""
         others = {node: held for node, held in holdings.items() if node != self.node and node in self.group.members}
         kept = {self.newest, *in_use, *self.history.snapshots}

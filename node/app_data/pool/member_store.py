@@ -133,7 +133,7 @@ class MemberStore:
                 await on_disk(write_durably, self.directory / RECORD, msgspec.json.encode(self._on_disk))
 
     @contextmanager
-    def measuring_wear(self) -> Generator[None, None, None]:
+    def measuring_wear(self) -> Generator[None]:
         """Count what the pool writes during the block as this member's. Blocks that overlap count it once.
 
         The kernel does not say whose a write of metadata is, so this includes what others write at the same time.
@@ -158,7 +158,7 @@ class MemberStore:
             sync_file_system_of(descriptor)
 
     @asynccontextmanager
-    async def creating(self, snapshot: SnapshotId) -> AsyncGenerator[Path, None]:
+    async def creating(self, snapshot: SnapshotId) -> AsyncGenerator[Path]:
         """Yield the free path of a new snapshot, which must be in the record by the end of the block."""
         path = self.path_of(snapshot)
         while path in self._claimed:  # noqa: ASYNC110 - only while the rest of an earlier attempt is deleted
@@ -175,7 +175,7 @@ class MemberStore:
             self._claimed.discard(path)
 
     @contextmanager
-    def keeping(self, *paths: Path) -> Generator[None, None, None]:
+    def keeping(self, *paths: Path) -> Generator[None]:
         """Keep snapshots during the block, whatever the record says. For one caller at a time."""
         self._kept = list(paths)
         try:

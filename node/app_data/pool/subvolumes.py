@@ -51,7 +51,7 @@ class Subvolume(NamedTuple):
 
 
 @contextmanager
-def opened(directory: Path) -> Generator[int, None, None]:
+def opened(directory: Path) -> Generator[int]:
     """Yield a descriptor of `directory`."""
     descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
     try:

@@ -8,9 +8,9 @@ import enum
 import fcntl
 import struct
 from collections.abc import Iterator
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
-Key: TypeAlias = tuple[int, int, int]
+type Key = tuple[int, int, int]
 """An inode's number, an `ItemType` and an offset. A tree is sorted by them."""
 
 TOP_DIRECTORY: Final = 256

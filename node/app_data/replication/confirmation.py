@@ -2,7 +2,7 @@
 
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import Final, Protocol, TypeAlias
+from typing import Final, Protocol
 
 import msgspec
 import trio
@@ -18,7 +18,7 @@ from orca.errors import NotAvailableError, OrcaError, PeerProtocolError
 from orca.model.failover import WriteHold
 from orca.model.ids import NodeId, ServiceId
 
-OnProgress: TypeAlias = Callable[[], Awaitable[None]]
+type OnProgress = Callable[[], Awaitable[None]]
 """Called regularly while a standby receives data that a confirmation waits for."""
 
 RETRY_S: Final = 0.2

@@ -70,7 +70,7 @@ def _take_snapshot(request: TakeSnapshot) -> bytes:
     subvolumes.create(snapshot, live, is_read_only=True)
     try:
         return _compress(_read_stream(snapshot, Path(request.parent), live))
-    except (OSError, InvalidStreamError):
+    except OSError, InvalidStreamError:
         return b""  # the snapshot is then sent by `btrfs send`, which reports a lasting error
 
 

@@ -269,7 +269,7 @@ class Sender:
         return is_free()
 
     @contextmanager
-    def _reading(self, snapshot: SnapshotId) -> Generator[None, None, None]:
+    def _reading(self, snapshot: SnapshotId) -> Generator[None]:
         assert snapshot not in self._being_read, "a second reader may get zeros instead of the data"
         self._being_read.add(snapshot)
         try:

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
-from typing import Final, TypeAlias
+from typing import Final
 
 import msgspec
 
@@ -16,7 +16,7 @@ from orca.errors import OrcaError
 from orca.model.ids import NodeId, ProjectName
 
 TIMEOUT_S: Final = 5.0
-Findings: TypeAlias = dict[NodeId, dict[str, PathInfo]]
+type Findings = dict[NodeId, dict[str, PathInfo]]
 """By node, then by key: a host path, `PROJECT/VOLUME` or the exact name of a Docker volume.
 
 A node that did not respond is absent, and so are the volumes of a node whose engine did not.

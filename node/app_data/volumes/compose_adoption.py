@@ -40,7 +40,7 @@ class ComposeAdoption:
         name: str,
         clock: Clock,
         replica: ReplicaDriver,
-        engine: "ComposeProjects | None",
+        engine: ComposeProjects | None,
         web_ports: PortHandover,
     ) -> None:
         self._node = node
@@ -105,14 +105,14 @@ class ComposeAdoption:
                 )
             return await self.describe(name, adoption.project)
 
-    async def _restore(self, engine: "ComposeProjects", before: Adoption) -> None:
+    async def _restore(self, engine: ComposeProjects, before: Adoption) -> None:
         try:
             await self._web_ports.give_back(await engine.published_ports(before.containers))
             await engine.restore(before.containers)
         finally:
             await self._record(before.project, *before.links)
 
-    def _require_engine(self) -> "ComposeProjects":
+    def _require_engine(self) -> ComposeProjects:
         if self._engine is None:
             raise NotAvailableError("cannot adopt a Compose project: Docker is disabled on this node")
         return self._engine

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Iterable
 from contextlib import suppress
-from typing import Final, TypeAlias
+from typing import Final
 
 import msgspec
 import trio
@@ -43,7 +43,7 @@ class FoundVolume(msgspec.Struct, frozen=True, kw_only=True):
     is_empty: bool = False
 
 
-Inventory: TypeAlias = dict[NodeId, dict[str, FoundVolume]]
+type Inventory = dict[NodeId, dict[str, FoundVolume]]
 """By node, then by volume. A node that did not respond is absent."""
 
 _read_request: Final = reader(msgspec.msgpack.Decoder(InventoryRequest), "volume inventory request")

@@ -3,7 +3,7 @@
 from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgspec
 
@@ -25,7 +25,6 @@ from orca.model.ids import SecretId
 from orca.model.secret_view import DataKeyReply, SecretsChangeReply, SecretsReply, SetSecretsRequest
 from orca.model.secrets import split_secret_id
 
-T = TypeVar("T")
 _route: Final = partial(route, tag="secrets")
 
 
@@ -106,7 +105,7 @@ class SecretEndpoints:
         return DataKeyReply(observation=self.reader.observation(), version=version, secrets=secrets)
 
 
-async def forward_to_member(
+async def forward_to_member[T](
     call: Call[Any, Any], secrets: SecretControl, ask: Callable[[NodeClient], Awaitable[T]]
 ) -> T | None:
     """On a worker, forward the request to a member that has the data key; otherwise return None.

@@ -119,7 +119,7 @@ class EmbeddedGossip:
             saved=self._store.peers(),
         )
 
-    def _make_rpc(self, cluster: GossipMembership) -> "RpcServer":
+    def _make_rpc(self, cluster: GossipMembership) -> RpcServer:
         from gossip.rpc.server import RpcServer
 
         rpc = self._config.rpc

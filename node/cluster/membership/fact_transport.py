@@ -58,7 +58,7 @@ class FactTransport:
             self._nursery.start_soon(self._send_loop, node, waiting)
         waiting.put(frame)
 
-    async def _send_loop(self, node: NodeId, waiting: "_FrameQueue") -> None:
+    async def _send_loop(self, node: NodeId, waiting: _FrameQueue) -> None:
         failures = 0
         while True:
             await waiting.wait()

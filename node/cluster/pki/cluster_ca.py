@@ -190,7 +190,7 @@ def is_signed_by(certificate: x509.Certificate, issuer: x509.Certificate) -> boo
     try:
         constraints = issuer.extensions.get_extension_for_class(x509.BasicConstraints).value
         certificate.verify_directly_issued_by(issuer)
-    except (ValueError, TypeError, InvalidSignature, x509.ExtensionNotFound, UnsupportedAlgorithm):
+    except ValueError, TypeError, InvalidSignature, x509.ExtensionNotFound, UnsupportedAlgorithm:
         return False
     return constraints.ca
 
@@ -262,7 +262,7 @@ def names_in(extensions: x509.Extensions) -> tuple[str, ...]:
 def _uri_in(extensions: x509.Extensions) -> str:
     try:
         names = extensions.get_extension_for_class(x509.SubjectAlternativeName).value
-    except (x509.ExtensionNotFound, ValueError):
+    except x509.ExtensionNotFound, ValueError:
         return ""
     uris = names.get_values_for_type(x509.UniformResourceIdentifier)
     return uris[0] if len(uris) == 1 else ""

@@ -1,6 +1,6 @@
 """The node's keys and certificate in its local store. Only the certificate ever leaves the node."""
 
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 from cryptography.hazmat.primitives.asymmetric import ec
@@ -16,7 +16,6 @@ from orca.errors import UNREADABLE, StoreCorruptError
 from orca.model.ids import NodeId
 from orca.model.units import WallMs
 
-T = TypeVar("T", bound=msgspec.Struct)
 _KEYS: Final = b"trust/keys"
 _OWN: Final = b"trust/own"
 _REMOVAL: Final = b"trust/removal"
@@ -147,7 +146,7 @@ class KeyStore:
     def _put(self, view: WriteView, key: bytes, record: msgspec.Struct) -> None:
         view.put(Database.LOCAL, key, add_checksum(msgspec.msgpack.encode(record), salt=key))
 
-    def _read(self, view: ReadView, key: bytes, kind: type[T]) -> T | None:
+    def _read[T: msgspec.Struct](self, view: ReadView, key: bytes, kind: type[T]) -> T | None:
         record = view.get(Database.LOCAL, key)
         if record is None:
             return None

@@ -7,7 +7,7 @@ On the mesh (purpose `trust`) the peer is already authenticated. `RenewRequest` 
 `GossipKeys`, `SeatRequest` gets `Seat`, and `LeaveRequest` gets `Left`; any of them may get `ErrorResponse`.
 """
 
-from typing import Final, TypeAlias
+from typing import Final
 
 import msgspec
 
@@ -135,7 +135,7 @@ class Left(_Message, frozen=True, kw_only=True, tag="left"):
     """Confirms a `LeaveRequest`."""
 
 
-Message: TypeAlias = (
+type Message = (
     Offer
     | JoinRequest
     | JoinResponse

@@ -1,7 +1,7 @@
 """PKI requests between nodes over the mesh: certificate renewal, gossip keys and leaving the cluster."""
 
 from collections.abc import Callable, Iterable
-from typing import Final, TypeVar
+from typing import Final
 
 import structlog
 
@@ -34,7 +34,6 @@ from orca.clock_rng_ids import Clock, IdSource
 from orca.errors import NotAvailableError, NotLeaderError, OrcaError, PeerProtocolError
 from orca.model.ids import NodeId, RequestId
 
-T = TypeVar("T", bound=Message)
 _log = structlog.get_logger("orca.trust")
 CALL_TIMEOUT_S: Final = 15.0
 REQUESTS_MAX: Final = 4
@@ -132,7 +131,7 @@ class PkiRpc:
         _log.info("fetched gossip keys from peer", peer=peer, version=found.version)
         return found
 
-    async def call(self, peer: NodeId, request: Message, kind: type[T]) -> T:
+    async def call[T: Message](self, peer: NodeId, request: Message, kind: type[T]) -> T:
         """Send a request to `peer` and return the response. Raises its rejection or NodeUnreachableError."""
         response = decode_message(
             await exchange(self._mesh, peer, Purpose.TRUST, encode_message(request), CALL_TIMEOUT_S)
@@ -143,7 +142,7 @@ class PkiRpc:
             raise PeerProtocolError(f"expected {kind.__name__} from {peer}; install the same release on both nodes")
         return response
 
-    async def _call_any(
+    async def _call_any[T: Message](
         self, request: Message, kind: type[T], fits: Callable[[T], bool] = lambda _: True
     ) -> tuple[NodeId, T]:
         async def ask(peer: NodeId) -> T:

@@ -212,7 +212,7 @@ class SingleSignOn:
         return settings
 
     @contextmanager
-    def _admitted(self, origin: str) -> Generator[None, None, None]:
+    def _admitted(self, origin: str) -> Generator[None]:
         """Limit the work that anonymous callers cause, so that they cannot use up the API's connections."""
         address = origin.removeprefix("tcp:").rpartition(":")[0]
         network = client_key(address)

@@ -9,7 +9,7 @@ import ssl
 import warnings
 from collections.abc import Mapping
 from functools import lru_cache
-from typing import Annotated, Any, Final, NamedTuple, TypeVar
+from typing import Annotated, Any, Final, NamedTuple
 from urllib.parse import parse_qsl, quote, urlsplit, urlunsplit
 
 import msgspec
@@ -31,8 +31,6 @@ from orca.errors import UNREADABLE, InvalidRequestError, NotAvailableError, Peer
 from orca.http import HttpClient, HttpReply, tcp_connector
 from orca.model.sso import SsoSettings
 from orca.version import VERSION
-
-T = TypeVar("T")
 
 REQUEST_TIMEOUT_S: Final = 6.0
 RESPONSE_BYTES_MAX: Final = 2**20
@@ -294,11 +292,11 @@ def _validated_claims(attempt: Attempt, tokens: Tokens, keys: Any, now_s: int) -
     return claims
 
 
-async def _get(settings: SsoSettings, url: str, kind: type[T], **headers: str) -> T:
+async def _get[T](settings: SsoSettings, url: str, kind: type[T], **headers: str) -> T:
     return _decode(url, await _send(settings, "GET", url, headers, b""), kind)
 
 
-def _decode(url: str, response: HttpReply, kind: type[T], *, status: int = 200) -> T:
+def _decode[T](url: str, response: HttpReply, kind: type[T], *, status: int = 200) -> T:
     if response.status != status:
         raise NotAvailableError(f"the sign-in provider responded with status {response.status} at {url}")
     try:

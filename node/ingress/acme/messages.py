@@ -4,8 +4,6 @@ The daemon sends one request. During an order, it responds to each `ServeChallen
 is published. Any other reply is the last.
 """
 
-from typing import TypeAlias
-
 import msgspec
 
 from node.core.acme_challenge import ChallengeResponse, ChallengeType
@@ -69,5 +67,5 @@ class Failed(msgspec.Struct, frozen=True, kw_only=True, tag=True):
     retry_s: float = 0.0
 
 
-Request: TypeAlias = OrderCertificate | QueryRenewal
-Reply: TypeAlias = ServeChallenge | Issued | RenewalTime | Failed
+type Request = OrderCertificate | QueryRenewal
+type Reply = ServeChallenge | Issued | RenewalTime | Failed

@@ -240,7 +240,7 @@ class CertificateOrders:
             return b""
         try:
             return self._leaf(domain)
-        except (OrcaError, KeyError, ValueError):
+        except OrcaError, KeyError, ValueError:
             return b""  # an unreadable certificate must not block its own replacement
 
     def _leaf(self, domain: str) -> bytes:

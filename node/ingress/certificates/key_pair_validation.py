@@ -161,7 +161,7 @@ def _read_key(text: bytes) -> PrivateKey:
 def _check_usage(leaf: x509.Certificate) -> None:
     try:
         usages = leaf.extensions.get_extension_for_class(x509.ExtendedKeyUsage).value
-    except (x509.ExtensionNotFound, ValueError):
+    except x509.ExtensionNotFound, ValueError:
         return
     if ExtendedKeyUsageOID.SERVER_AUTH not in usages and ExtendedKeyUsageOID.ANY_EXTENDED_KEY_USAGE not in usages:
         raise InvalidRequestError(f"the certificate for {_subject(leaf)} is not valid for servers (extendedKeyUsage)")
@@ -170,7 +170,7 @@ def _check_usage(leaf: x509.Certificate) -> None:
 def _names_of(leaf: x509.Certificate) -> tuple[str, ...]:
     try:
         names = leaf.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
-    except (x509.ExtensionNotFound, ValueError):
+    except x509.ExtensionNotFound, ValueError:
         return ()
     addresses = (str(one) for one in names.get_values_for_type(x509.IPAddress))
     return tuple(dict.fromkeys([name.lower() for name in names.get_values_for_type(x509.DNSName)] + [*addresses]))

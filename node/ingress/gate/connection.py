@@ -24,7 +24,7 @@ class Shared(NamedTuple):
     plumbing: Plumbing
     buffers: ReceiveBuffers
     nursery: trio.Nursery
-    on_closed: Callable[["Connection"], None]
+    on_closed: Callable[[Connection], None]
 
 
 class Connection:

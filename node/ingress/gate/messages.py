@@ -4,7 +4,7 @@ A gate of any earlier release may still be running, and ends the channel at a me
 is added only with a default, and a new message is sent only to a gate whose `Hello.build` is the daemon's own.
 """
 
-from typing import Final, TypeAlias
+from typing import Final
 
 import msgspec
 
@@ -188,5 +188,5 @@ class Dial(msgspec.Struct, frozen=True, kw_only=True, tag=True):
     client: str
 
 
-DaemonMessage: TypeAlias = Table | Listen | Unlisten | Adopt | Join | Reply | Grant | Finish
-GateMessage: TypeAlias = Listen | Hello | Applied | Load | Confirm | Dial
+type DaemonMessage = Table | Listen | Unlisten | Adopt | Join | Reply | Grant | Finish
+type GateMessage = Listen | Hello | Applied | Load | Confirm | Dial

@@ -1,7 +1,7 @@
 """Count the connections of one gate, and keep one project from taking all of its descriptors. No I/O."""
 
 from collections import Counter
-from typing import Final, TypeVar
+from typing import Final
 
 from node.ingress.gate.messages import Load
 from node.network.relay_limits import HEADROOM
@@ -9,7 +9,6 @@ from orca.model.ids import AllocationId, ProjectName, ServiceId, split_service_i
 
 CROWDED_SHARE: Final = 0.75
 """At this share of its capacity, a gate asks for a successor. One project alone may have eight ninths."""
-_Key = TypeVar("_Key")
 
 
 class Occupancy:
@@ -63,7 +62,7 @@ class Occupancy:
         return Load(services=frozenset(self._services), replicas=replicas, used=used, is_crowded=self.is_crowded)
 
 
-def _decrease(counts: Counter[_Key], key: _Key) -> None:
+def _decrease[KeyT, Key](counts: Counter[KeyT], key: KeyT) -> None:
     counts[key] -= 1
     if counts[key] <= 0:
         del counts[key]

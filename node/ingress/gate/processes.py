@@ -6,7 +6,7 @@ import socket
 from collections.abc import Awaitable, Callable, Hashable
 from contextlib import suppress
 from pathlib import Path
-from typing import Final, TypeAlias, assert_never
+from typing import Final, assert_never
 
 import structlog
 import trio
@@ -38,7 +38,7 @@ from node.proxy.transport.ipc_channel import Channel
 from orca.errors import OrcaError
 from orca.model.failover import WriteHold
 
-IssuePermit: TypeAlias = Callable[[WriteHold, Hashable], tuple[Permit, socket.socket] | None]
+type IssuePermit = Callable[[WriteHold, Hashable], tuple[Permit, socket.socket] | None]
 """See `Grants.issue`."""
 
 _log = structlog.get_logger("orca.gate")
@@ -273,7 +273,7 @@ class GateProcesses:
     async def _respond_to_confirm(self, gate: _Gate, request: Confirm) -> None:
         try:
             await self._confirm(request.hold)
-        except (OrcaError, OSError):
+        except OrcaError, OSError:
             gate.channel.send(Reply(request.number, is_done=False))
             return
         gate.channel.send(Reply(request.number, is_done=True))
@@ -288,7 +288,7 @@ class GateProcesses:
     async def _respond_to_dial(self, gate: _Gate, request: Dial) -> None:
         try:
             connected = await self._dial(request)
-        except (OrcaError, OSError):
+        except OrcaError, OSError:
             gate.channel.send(Reply(request.number, is_done=False))
             return
         gate.channel.send(Reply(request.number, is_done=True, has_socket=True), connected)

@@ -127,7 +127,7 @@ class GateServer:
                         self._on_accepted(entrance, client, plain_address(address))
                         if self.occupancy.is_crowded:
                             break
-                except (BlockingIOError, ConnectionAbortedError):
+                except BlockingIOError, ConnectionAbortedError:
                     continue
                 except OSError as error:
                     _log.warning("cannot accept a connection", port=entrance.port, reason=str(error))
@@ -160,7 +160,7 @@ class GateServer:
             with trio.fail_after(REQUEST_S) as scope:
                 self._strangers[scope] = None
                 request = await read_request(link, self.table.key)
-        except (OSError, trio.TooSlowError):
+        except OSError, trio.TooSlowError:
             link.close()
             return
         finally:

@@ -1,7 +1,5 @@
 """Record sets, and the JSON lines that the daemon and its provider process exchange."""
 
-from typing import TypeAlias
-
 import msgspec
 
 from orca.model.public_address import DnsAccount
@@ -52,7 +50,7 @@ class AwaitText(msgspec.Struct, frozen=True, tag=True):
     value: str
 
 
-Request: TypeAlias = ReadZone | WriteChange | AwaitChanges | AwaitText
+type Request = ReadZone | WriteChange | AwaitChanges | AwaitText
 
 
 class Response(msgspec.Struct, frozen=True, kw_only=True):

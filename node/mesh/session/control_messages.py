@@ -3,7 +3,7 @@
 Unknown fields are ignored and new ones have defaults, so that adjacent releases interoperate.
 """
 
-from typing import Annotated, Final, TypeVar
+from typing import Annotated, Final
 
 import msgspec
 
@@ -49,7 +49,6 @@ class Reason(msgspec.Struct, frozen=True, kw_only=True):
 
 
 _encoder = msgspec.msgpack.Encoder()
-_T = TypeVar("_T", Hello, Opening, Reason)
 
 
 def encode_control(words: Hello | Opening | Reason) -> bytes:
@@ -57,7 +56,7 @@ def encode_control(words: Hello | Opening | Reason) -> bytes:
     return _encoder.encode(words)
 
 
-def decode_control(payload: bytes, kind: type[_T]) -> _T:
+def decode_control[TT: (Hello, Opening, Reason), T: (Hello, Opening, Reason)](payload: bytes, kind: type[TT]) -> TT:
     """Decode `payload` as `kind`. Raises PeerProtocolError if it is invalid."""
     try:
         return msgspec.msgpack.decode(payload, type=kind)

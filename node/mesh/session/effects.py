@@ -4,7 +4,7 @@ They cannot form reference cycles, so they use `gc=False`, which saves a tenth o
 """
 
 from collections.abc import Sequence
-from typing import Final, TypeAlias
+from typing import Final
 
 import msgspec
 
@@ -129,7 +129,7 @@ class Closed(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     is_clean: bool = False
 
 
-Effect: TypeAlias = (
+type Effect = (
     Write
     | Established
     | Opened

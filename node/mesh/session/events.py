@@ -1,7 +1,5 @@
 """Inputs to a session. Like effects, they use `gc=False`."""
 
-from typing import TypeAlias
-
 import msgspec
 
 from node.mesh.session.framing import Priority, StreamId
@@ -84,4 +82,4 @@ class Leave(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     message: str
 
 
-Event: TypeAlias = Received | Writable | Open | Send | End | Release | Abort | Consumed | Tick | Ping | Drain | Leave
+type Event = Received | Writable | Open | Send | End | Release | Abort | Consumed | Tick | Ping | Drain | Leave

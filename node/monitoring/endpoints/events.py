@@ -58,7 +58,7 @@ class EventEndpoints:
         page = await self.events.page(call.caller, query, query.after, query.limit)
         return msgspec.structs.replace(page, standing=self.events.retained(call.caller, query))
 
-    async def _follow(self, caller: Caller, query: EventsQuery) -> AsyncGenerator[bytes, None]:
+    async def _follow(self, caller: Caller, query: EventsQuery) -> AsyncGenerator[bytes]:
         after, limit = query.after, query.limit
         said_at = trio.current_time()
         while True:
@@ -76,7 +76,7 @@ class EventEndpoints:
         return True
 
     @asynccontextmanager
-    async def _open_all(self, call: Call[EventsQuery, Any]) -> AsyncGenerator[AsyncIterator[bytes], None]:
+    async def _open_all(self, call: Call[EventsQuery, Any]) -> AsyncGenerator[AsyncIterator[bytes]]:
         """Stream the deduplicated events of all nodes, and `silent` when a node becomes unreachable."""
         async with (
             self.events.follow_all(call.caller, call.query) as news,
@@ -103,7 +103,7 @@ def _last_event_id(request: Request) -> int | None:
     return int(text)
 
 
-async def _encode_events(receive: trio.MemoryReceiveChannel[FeedItem]) -> AsyncGenerator[bytes, None]:
+async def _encode_events(receive: trio.MemoryReceiveChannel[FeedItem]) -> AsyncGenerator[bytes]:
     repetitions = Deduplicator()
     said_at = trio.current_time()
     while True:

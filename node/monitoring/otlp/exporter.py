@@ -75,7 +75,7 @@ class Telemetry:
                 nursery.start_soon(export_logs, logs, collector)
             await self._export(collector, self.tracer, every_s)
 
-    async def _export(self, collector: "Collector", tracer: Tracer, every_s: float) -> None:
+    async def _export(self, collector: Collector, tracer: Tracer, every_s: float) -> None:
         next_metrics = trio.current_time()
         while True:
             await trio.sleep(every_s)
@@ -86,7 +86,7 @@ class Telemetry:
                 snapshot = await self._measure()
             await trio.to_thread.run_sync(self._send, collector, tracer, snapshot, abandon_on_cancel=True)
 
-    def _open(self) -> "Collector":
+    def _open(self) -> Collector:
         """Create the collector client. Call it in a thread: the import takes a third of a second."""
         from node.monitoring.otlp.sdk_adapter import Collector
 
@@ -96,7 +96,7 @@ class Telemetry:
         config, identity = self._config, self._identity
         return Collector(config.otlp, config.headers, identity.name, str(identity.node), timeout_s=EXPORT_TIMEOUT_S)
 
-    def _send(self, collector: "Collector", tracer: Tracer, snapshot: MetricsSnapshot | None) -> None:
+    def _send(self, collector: Collector, tracer: Tracer, snapshot: MetricsSnapshot | None) -> None:
         spans = tracer.take()
         has_failed = False
         if spans and not collector.send_spans(spans):

@@ -20,7 +20,7 @@ _RETRY: Final = Backoff(first_s=2 * SEND_S, max_s=30.0)
 _log = structlog.get_logger("orca.telemetry")
 
 
-async def export_logs(queue: LogExportQueue, collector: "Collector") -> None:
+async def export_logs(queue: LogExportQueue, collector: Collector) -> None:
     """Export until cancelled."""
     while True:
         await trio.sleep(SEND_S)

@@ -1,7 +1,7 @@
 """Collect a snapshot of this node's metrics."""
 
 from collections.abc import Callable, Mapping
-from typing import Final, Protocol, TypeAlias
+from typing import Final, Protocol
 
 import msgspec
 import trio
@@ -22,7 +22,7 @@ from orca.model.member_view import GossipReply, NodesReply
 from orca.model.quorum_view import QuorumReply
 
 SERVICES_PER_BATCH: Final = 100
-Counts: TypeAlias = Mapping[tuple[str, ...], int]
+type Counts = Mapping[tuple[str, ...], int]
 """Counts by label values."""
 
 

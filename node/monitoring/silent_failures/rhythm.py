@@ -18,7 +18,7 @@ class Rhythm:
 
     beats_ms: tuple[int, ...] = ()
 
-    def with_beat(self, at_ms: int) -> "Rhythm":
+    def with_beat(self, at_ms: int) -> Rhythm:
         """Return the rhythm after another occurrence."""
         if self.beats_ms and abs(at_ms - self.beats_ms[-1]) < BURST_MS:
             return self

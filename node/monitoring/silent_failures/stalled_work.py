@@ -28,7 +28,7 @@ _REQUEST: Final = re.compile(r"\b(?:GET|HEAD|POST|PUT|PATCH|DELETE|OPTIONS|HTTP)
 class WorkLog:
     """The output of one process. It is expected to do the work of its `predecessor` in the same service."""
 
-    def __init__(self, started_ms: int, predecessor: "WorkLog | None" = None) -> None:
+    def __init__(self, started_ms: int, predecessor: WorkLog | None = None) -> None:
         self.started_ms = started_ms
         self.messages: dict[str, Rhythm] = {} if predecessor is None else dict(predecessor.messages)
         self._frames: set[int] = set()

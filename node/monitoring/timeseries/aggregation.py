@@ -29,7 +29,7 @@ class Minute(msgspec.Struct, frozen=True):
     """All series in the minute that starts at `start_s`: 60 values each, NaN where there is no sample."""
 
     start_s: int
-    series: dict[str, "array[float]"]
+    series: dict[str, array[float]]
 
 
 class Packed(msgspec.Struct, frozen=True, array_like=True):
@@ -100,7 +100,7 @@ def _packed(names: list[str], width: int, values: bytes) -> bytes:
     return zlib.compress(msgspec.msgpack.encode(Packed(names, width, values)), _LEVEL)
 
 
-def unpack(record: bytes, wanted: Callable[[str], bool]) -> "dict[str, array[float]]":
+def unpack(record: bytes, wanted: Callable[[str], bool]) -> dict[str, array[float]]:
     """Decode the `wanted` series; return nothing for a corrupt record."""
     try:
         packed = msgspec.msgpack.decode(zlib.decompress(record), type=Packed)
@@ -115,7 +115,7 @@ def unpack(record: bytes, wanted: Callable[[str], bool]) -> "dict[str, array[flo
     return found
 
 
-def points_of_seconds(start_s: int, values: "array[float]") -> list[Point]:
+def points_of_seconds(start_s: int, values: array[float]) -> list[Point]:
     """Return one point for each second that has a sample."""
     return [Point(start_s + at, one, one) for at, one in enumerate(values) if one == one]  # noqa: PLR0124
 

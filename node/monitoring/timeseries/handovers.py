@@ -30,7 +30,7 @@ class Handover:
     began_ms: int
     ended_ms: int
 
-    def shifted(self, by_ms: int) -> "Handover":
+    def shifted(self, by_ms: int) -> Handover:
         """Return the same handover on a clock that is ahead by `by_ms`."""
         return Handover(self.began_ms + by_ms, self.ended_ms + by_ms)
 

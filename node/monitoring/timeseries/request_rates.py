@@ -11,7 +11,7 @@ rollback or restart in the project. One that is open already still needs success
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import chain
-from typing import Final, TypeAlias
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -38,8 +38,8 @@ RECENT_S: Final = 120
 REPORT_AGAIN_S: Final = 30
 """A node that has just started takes a report for new, so an unchanged one is sent again after this time."""
 
-_Routes: TypeAlias = Mapping[str, Steps]
-_Values: TypeAlias = dict[str, dict[ServiceId, float]]
+type _Routes = Mapping[str, Steps]
+type _Values = dict[str, dict[ServiceId, float]]
 
 
 def _no_values() -> _Values:

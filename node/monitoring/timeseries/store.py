@@ -100,7 +100,7 @@ class SeriesStore:
         self._environment.write_blocking(lambda view: view.put(Database.LOCAL, _OPEN, record))
 
 
-def _points(start_s: int, values: "array[float]", *, by_seconds: bool) -> list[Point]:
+def _points(start_s: int, values: array[float], *, by_seconds: bool) -> list[Point]:
     if by_seconds:
         return points_of_seconds(start_s, values)
     return [Point(start_s, values[0], values[1])]

@@ -9,7 +9,7 @@ import math
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
-from typing import Final, TypeAlias
+from typing import Final
 
 from node.core.traffic_report import TrafficStep
 from node.monitoring.alert_rules.services import ERROR_SHARE, LATENCY_P95
@@ -30,7 +30,7 @@ SILENCE_S: Final = 90
 _CHANCE_MAX: Final = 0.01
 _PERCENTILE: Final = 0.95
 
-Steps: TypeAlias = Sequence[TrafficStep]
+type Steps = Sequence[TrafficStep]
 """Oldest first."""
 
 

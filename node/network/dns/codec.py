@@ -50,7 +50,7 @@ def read_question(packet: bytes, *, is_tcp: bool = False) -> Question | None:
             return None
         body = dns.DNSQuestion.parse(buffer)
         name = str(body.qname).rstrip(".").lower()
-    except (dns.DNSError, ValueError, LookupError, RecursionError):  # the last one: a compression pointer loop
+    except dns.DNSError, ValueError, LookupError, RecursionError:  # the last one: a compression pointer loop
         return None
     if len(body.qname) > NAME_BYTES_MAX or any(len(label) > LABEL_BYTES_MAX for label in body.qname.label):
         return None

@@ -99,7 +99,7 @@ class DnsService:
             await trio.Path(self._path).unlink()
         await self._redirect.uninstall()
 
-    async def _run(self, sockets: DnsSockets, server: "DnsServer") -> None:
+    async def _run(self, sockets: DnsSockets, server: DnsServer) -> None:
         async with trio.open_nursery() as nursery:
             if self._inherited is None:
                 nursery.start_soon(server.serve)

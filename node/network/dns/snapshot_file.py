@@ -20,7 +20,7 @@ def load_snapshot(path: Path) -> DnsSnapshot | None:
     """Return the saved snapshot; None if it is unreadable or none of its containers is running."""
     try:
         snapshot = msgspec.json.decode(path.read_bytes(), type=DnsSnapshot)
-    except (OSError, msgspec.DecodeError):
+    except OSError, msgspec.DecodeError:
         return None
     return snapshot if has_running_container(snapshot) else None
 

@@ -28,7 +28,7 @@ class DnsSockets(NamedTuple):
     control: trio.socket.SocketType
 
     @classmethod
-    def from_descriptors(cls, descriptors: Iterable[int]) -> "DnsSockets":
+    def from_descriptors(cls, descriptors: Iterable[int]) -> DnsSockets:
         """Take ownership of open descriptors."""
         found = [socket.socket(fileno=one) for one in descriptors]
         for one in found:

@@ -69,7 +69,7 @@ async def read_firewalls() -> tuple[Firewall, ...] | None:
     for version in (4, 6):
         try:
             firewalls += active_firewalls(await read_filter("", version), version)
-        except (RuntimeUnavailableError, ValueError):
+        except RuntimeUnavailableError, ValueError:
             if version == 4:  # many hosts have no ip6tables
                 return None
     return tuple(firewalls)
@@ -105,6 +105,6 @@ async def _nft(*arguments: str) -> list[Any]:
     try:
         output = await run_command(["nft", "--json", *arguments])
         document = msgspec.json.decode(output[output.find("{") : output.rfind("}") + 1])  # without its warnings
-    except (RuntimeUnavailableError, msgspec.DecodeError):
+    except RuntimeUnavailableError, msgspec.DecodeError:
         return []
     return [item for item in document["nftables"] if "metainfo" not in item]

@@ -34,14 +34,14 @@ class KnownRestrictions(msgspec.Struct, frozen=True, kw_only=True):
     entries: dict[str, Restriction] = {}
     is_complete: bool = False
 
-    def merged(self, other: "KnownRestrictions") -> "KnownRestrictions":
+    def merged(self, other: KnownRestrictions) -> KnownRestrictions:
         """Return the newer entries of both."""
         entries = dict(self.entries)
         for key, entry in other.entries.items():
             entries[key] = max(entry, entries.get(key, entry), key=_age_order)
         return KnownRestrictions(entries=entries, is_complete=self.is_complete or other.is_complete)
 
-    def with_entry(self, entry: Restriction) -> "KnownRestrictions":
+    def with_entry(self, entry: Restriction) -> KnownRestrictions:
         """Return the table with `entry` as the newest of its node, if it changes anything."""
         key = f"{entry.node}/{entry.version}"
         before = self.entries.get(key, replace(entry, rules=None))
@@ -55,7 +55,7 @@ class KnownRestrictions(msgspec.Struct, frozen=True, kw_only=True):
             return self
         return replace(self, entries={**self.entries, key: replace(entry, serial=before.serial + 1)})
 
-    def pruned(self, nodes: Container[NodeId], served: Container[int], revision: StateRevision) -> "KnownRestrictions":
+    def pruned(self, nodes: Container[NodeId], served: Container[int], revision: StateRevision) -> KnownRestrictions:
         """Free the ports that are no longer `served` from the rules of removed nodes."""
         table = self
         for entry in self.entries.values():

@@ -7,9 +7,8 @@ back. A flushed chain or a deleted rule shows in the number of rules.
 
 import hashlib
 from collections.abc import Mapping, Sequence
-from typing import TypeAlias
 
-RulesByChain: TypeAlias = Mapping[str, Sequence[str]]
+type RulesByChain = Mapping[str, Sequence[str]]
 
 
 def with_checksum(chains: RulesByChain, checksum_chain: str) -> RulesByChain:

@@ -3,7 +3,7 @@
 import socket
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Final, TypeAlias
+from typing import Final
 
 import trio
 
@@ -11,7 +11,7 @@ from consensus.state.cluster import ClusterState
 from node.network.packet_hold.policy import exempt_names
 from orca.model.ids import AllocationId, NodeId, ServiceId
 
-ResolveInCluster: TypeAlias = Callable[[AllocationId, str], list[str] | None]
+type ResolveInCluster = Callable[[AllocationId, str], list[str] | None]
 """Returns what a name in the cluster means to a replica; None for any other name."""
 
 REFRESH_S: Final = 15.0

@@ -2,7 +2,6 @@
 
 from collections.abc import Mapping, Sequence
 from ipaddress import IPv4Network, IPv6Network, ip_network
-from typing import TypeAlias
 
 import msgspec
 from msgspec.structs import replace
@@ -15,9 +14,9 @@ from orca.model.replication import replicates_itself
 from orca.model.spec import Protocol, ServiceSpec
 from orca.model.unheld_calls import ALL_CALLS, parse_callee
 
-Holds: TypeAlias = tuple[WriteHold, ...]
+type Holds = tuple[WriteHold, ...]
 """A packet leaves once all of these have confirmed. Without any, it is dropped."""
-ResolvedNames: TypeAlias = Mapping[tuple[ServiceId, str], Sequence[str]]
+type ResolvedNames = Mapping[tuple[ServiceId, str], Sequence[str]]
 """The addresses that a name has for a service."""
 
 

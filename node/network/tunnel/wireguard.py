@@ -26,7 +26,7 @@ def load_private_key(path: Path) -> str:
     try:
         text = path.read_text().strip()
         public_key(text)
-    except (FileNotFoundError, ValueError):
+    except FileNotFoundError, ValueError:
         text = b64encode(X25519PrivateKey.generate().private_bytes_raw()).decode()
         path.touch(mode=0o600)
         path.chmod(0o600)

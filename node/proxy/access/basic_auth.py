@@ -88,7 +88,7 @@ class _Crypt:
         for name in _LIBRARIES:
             try:
                 self._function = ctypes.CDLL(name).crypt_r
-            except (OSError, AttributeError):
+            except OSError, AttributeError:
                 continue
             self._function.restype = ctypes.c_char_p
             self._function.argtypes = (ctypes.c_char_p, ctypes.c_char_p, ctypes.POINTER(_CryptData))

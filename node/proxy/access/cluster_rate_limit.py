@@ -13,7 +13,7 @@ ignored, so what it allows comes on top of the limit.
 import math
 from collections.abc import Mapping
 from hashlib import blake2b
-from typing import Final, TypeAlias
+from typing import Final
 
 from orca.model.ids import NodeId
 
@@ -22,8 +22,8 @@ KEYS_MAX: Final = 2048
 """Keys counted per span; a per-client limit would not slow an attacker with more addresses anyway."""
 REPORTED_KEYS_MAX: Final = 32
 """Keys per report: 20 KB/s with 100 busy nodes."""
-Key: TypeAlias = tuple[str, str]
-RateReport: TypeAlias = dict[int, int]
+type Key = tuple[str, str]
+type RateReport = dict[int, int]
 """Hundredths of a request per second, by key hash, which does not reveal the client."""
 
 

@@ -71,5 +71,5 @@ def _expires_after_s(expires: list[bytes], date: list[bytes]) -> int | None:
         return None
     try:
         return mktime_tz(expires_at) - mktime_tz(sent_at)
-    except (OverflowError, ValueError):
+    except OverflowError, ValueError:
         return None

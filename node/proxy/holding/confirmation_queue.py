@@ -2,16 +2,16 @@
 
 from collections.abc import Callable
 from functools import partial
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 import trio
 
 from node.proxy.transport.epoll_reactor import Reactor
 from orca.model.failover import WriteHold
 
-OnOutcome: TypeAlias = Callable[[bool], None]
+type OnOutcome = Callable[[bool], None]
 """Receives whether the confirmation has succeeded."""
-Waiter: TypeAlias = Callable[[], OnOutcome]
+type Waiter = Callable[[], OnOutcome]
 """Called just before the confirmation is asked for. It covers what the waiter has seen by then, and nothing later."""
 
 OPEN_MAX: Final = 16

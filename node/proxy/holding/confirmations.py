@@ -3,7 +3,6 @@
 import socket
 from collections.abc import Callable, Hashable
 from functools import partial
-from typing import TypeAlias
 from weakref import WeakValueDictionary
 
 import msgspec
@@ -19,9 +18,9 @@ from orca.model.failover import WriteHold
 
 _log = structlog.get_logger("orca.proxy")
 
-ConfirmsLocally: TypeAlias = Callable[[WriteHold], bool]
+type ConfirmsLocally = Callable[[WriteHold], bool]
 """Returns whether all that was written so far is confirmed, if this process can tell without waiting."""
-IssuePermit: TypeAlias = Callable[[WriteHold, Hashable], tuple[msgspec.Struct, socket.socket] | None]
+type IssuePermit = Callable[[WriteHold, Hashable], tuple[msgspec.Struct, socket.socket] | None]
 """Returns a permit and its token for another process, if there is one that it lacks."""
 
 

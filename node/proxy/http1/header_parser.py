@@ -7,13 +7,13 @@ decides what is forwarded. `head_repair` gives some heads that are rejected here
 import enum
 import ipaddress
 import re
-from typing import Final, TypeAlias
+from typing import Final
 
 import msgspec
 
 from node.proxy.errors import BadHeadError
 
-Field: TypeAlias = tuple[bytes, bytes]
+type Field = tuple[bytes, bytes]
 """A header: its name as received and its value without surrounding whitespace."""
 
 _FORBIDDEN: Final = re.compile(rb"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f]|(?<!\r)\n|\r(?=[^\n])")

@@ -176,7 +176,7 @@ class Http2Connection:
                 code = h2.errors.ErrorCodes.NO_ERROR
         except BadHeadError:
             code = h2.errors.ErrorCodes.PROTOCOL_ERROR
-        except (TransportError, h2.exceptions.ProtocolError):
+        except TransportError, h2.exceptions.ProtocolError:
             pass  # The response was truncated or the client has gone; the stream is reset below.
         finally:
             del self._streams[stream.number]

@@ -126,7 +126,7 @@ class Stream:
             if is_chunked:
                 await wire.send(LAST_CHUNK)
             self._is_uploaded = True
-        except (TransportError, h2.exceptions.ProtocolError):
+        except TransportError, h2.exceptions.ProtocolError:
             pass  # Either the proxy stopped reading and its response gives the reason, or the client reset the stream.
 
     async def _relay(self, wire: BufferedSocket, method: bytes) -> bool:

@@ -8,7 +8,7 @@ import contextlib
 import math
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Any, Final, TypeAlias, assert_never
+from typing import Any, Final, assert_never
 
 import h2.config
 import h2.connection
@@ -27,7 +27,7 @@ from node.proxy.transport.buffered_socket import BufferedSocket
 
 _HEAD_BYTES_MAX: Final = 128 * 1024
 _WINDOW_BYTES: Final = 256 * 1024
-_StreamEvent: TypeAlias = (
+_StreamEvent = (
     h2.events.ResponseReceived
     | h2.events.InformationalResponseReceived
     | h2.events.DataReceived
@@ -63,7 +63,7 @@ class Http2Upstream:
                     while await self._has_request():
                         await self._serve(parse_request_head(await self._near.read_head(HeadScanner(_HEAD_BYTES_MAX))))
                     is_clean = True
-                except (TransportError, BadHeadError, BadBodyError, h2.exceptions.ProtocolError):
+                except TransportError, BadHeadError, BadBodyError, h2.exceptions.ProtocolError:
                     pass  # Signalled by the reset below.
                 nursery.cancel_scope.cancel()
         finally:

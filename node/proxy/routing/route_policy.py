@@ -4,7 +4,7 @@ from collections.abc import Iterable, Sequence
 from functools import lru_cache
 from hashlib import blake2b
 from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network
-from typing import Final, TypeAlias
+from typing import Final
 
 import msgspec
 
@@ -13,7 +13,7 @@ from node.proxy.http1.header_parser import FRAMING_FIELDS, Field, normalize_head
 from orca.model.ids import AllocationId
 from orca.model.route_rules import NO_RULES, AskSpec, RedirectSpec, RouteRules
 
-Network: TypeAlias = IPv4Network | IPv6Network
+type Network = IPv4Network | IPv6Network
 SECURITY_FIELDS: Final[tuple[Field, ...]] = (
     (b"X-Content-Type-Options", b"nosniff"),
     (b"X-Frame-Options", b"SAMEORIGIN"),

@@ -49,7 +49,7 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
         """Whether connections go through the daemon of its node."""
         return bool(self.client) or (self.node is not None and not self.is_direct)
 
-    def for_client(self, client: str, listen: int) -> "Target":
+    def for_client(self, client: str, listen: int) -> Target:
         """Return the target for a connection from the address `client` to a published port."""
         return msgspec.structs.replace(self, client=client, listen=listen, is_direct=False, speaks_http2=False)
 
@@ -158,7 +158,7 @@ class Route(msgspec.Struct, frozen=True, kw_only=True):
     to_https: bool = False
     new_path: str = ""
     care: RoutePolicy | None = None
-    branches: tuple["Route", ...] = ()
+    branches: tuple[Route, ...] = ()
     pages: dict[str, str] = {}
     is_spread: bool = False
     slow_start_s: float = 0.0
@@ -321,7 +321,7 @@ class RouteTable:
         """The services that the table was built from, sorted by ID."""
         return tuple(self.by_id[service] for service in sorted(self.by_id))
 
-    def changed_since(self, earlier: "RouteTable") -> set[ServiceId]:
+    def changed_since(self, earlier: RouteTable) -> set[ServiceId]:
         """Return the services that may be routed differently: the changed ones, and their rivals for a name or port."""
         changed = self._differences(earlier.by_id)
         rivals: set[ServiceId] = set()

@@ -8,7 +8,7 @@ cost the same as identical ones. A property test checks that the output matches 
 import enum
 import re
 from collections.abc import Callable
-from typing import Final, TypeAlias
+from typing import Final
 
 import msgspec
 
@@ -58,7 +58,7 @@ class _Line(msgspec.Struct, frozen=True, gc=False):
     name: bytes = b""
 
 
-_Known: TypeAlias = bytes | _Line
+type _Known = bytes | _Line
 """A line to forward, already serialized, or one that needs special handling."""
 
 

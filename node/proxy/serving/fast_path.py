@@ -72,7 +72,7 @@ class FastPath:
         self.connections[connection.fd] = connection
         connection.start(received)
 
-    def forget(self, connection: "FastConnection") -> None:
+    def forget(self, connection: FastConnection) -> None:
         """Remove a connection from the fast path without closing it."""
         self.connections.pop(connection.fd, None)
         self.reactor.forget(connection.fd)

@@ -2,7 +2,7 @@
 
 import enum
 import socket
-from typing import Final, Protocol, TypeAlias
+from typing import Final, Protocol
 
 import msgspec
 import trio
@@ -50,7 +50,7 @@ class Handover(msgspec.Struct, kw_only=True):
     waited_s: float = 0.0
 
 
-FastPathProgress: TypeAlias = Handover | Target | None
+type FastPathProgress = Handover | Target | None
 """A request's progress on the fast path: already sent, target chosen but not connected, or neither."""
 
 

@@ -7,7 +7,7 @@ ones have until the drain timeout. Like a request, a connection waits if no repl
 import contextlib
 import socket
 from collections.abc import Awaitable, Callable, Collection
-from typing import Final, Generic, Protocol, TypeVar
+from typing import Final, Protocol
 
 import structlog
 import trio
@@ -118,10 +118,7 @@ class Listening(Protocol):
         ...
 
 
-_Open = TypeVar("_Open", bound=Listening)
-
-
-class PassthroughPorts(Generic[_Open]):
+class PassthroughPorts[Open: Listening]:
     """Keeps open the ports that services request.
 
     `wanted` selects the ports, `accept` serves a listener until cancelled, and `tell` reports failures to open one.
@@ -131,8 +128,8 @@ class PassthroughPorts(Generic[_Open]):
         self,
         traffic: ProxyState,
         wanted: Callable[[Relays], Collection[int]],
-        accept: Callable[[_Open, int], Awaitable[None]],
-        open_port: Callable[[int], Awaitable[list[_Open]]],
+        accept: Callable[[Open, int], Awaitable[None]],
+        open_port: Callable[[int], Awaitable[list[Open]]],
         tell: Callable[[str], None],
     ) -> None:
         self._traffic = traffic
@@ -165,7 +162,7 @@ class PassthroughPorts(Generic[_Open]):
                 for listener in listeners:
                     listener.socket.close()
 
-    async def _open(self, port: int) -> list[_Open]:
+    async def _open(self, port: int) -> list[Open]:
         """Open `port`, retrying until it is available."""
         is_told = False
         while True:

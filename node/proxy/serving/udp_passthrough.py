@@ -9,7 +9,7 @@ enough for a pending response, so a drain is quick and loses nothing.
 """
 
 import socket
-from typing import Final, TypeAlias
+from typing import Final
 
 import structlog
 import trio
@@ -26,7 +26,7 @@ IDLE_S: Final = 60.0
 """Long enough for clients that send a NAT keepalive every 30 s."""
 RESPONSE_WAIT_S: Final = 2.0
 SESSIONS_MAX: Final = 1024
-_Key: TypeAlias = tuple[int, Client]
+type _Key = tuple[int, Client]
 
 
 class _Session:

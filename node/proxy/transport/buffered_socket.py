@@ -6,7 +6,7 @@ import select
 import socket
 import struct
 from collections.abc import Callable
-from typing import Final, TypeAlias
+from typing import Final
 
 import trio
 
@@ -21,7 +21,7 @@ class SecureSocket(socket.socket):
     __slots__ = ()
 
 
-Connected: TypeAlias = socket.socket | TlsSocket
+type Connected = socket.socket | TlsSocket
 """A non-blocking connection, plaintext or TLS."""
 READ_BYTES: Final = 64 * 1024
 WATCH_AFTER_S: Final = 0.2
@@ -158,7 +158,7 @@ class BufferedSocket:
             if received is not None:
                 return received
 
-    async def _receive_unless_reset(self, partner: "BufferedSocket") -> bytes:
+    async def _receive_unless_reset(self, partner: BufferedSocket) -> bytes:
         received: bytes | None = None
         failure: TransportError | None = None
 
@@ -186,7 +186,7 @@ class BufferedSocket:
         """
         try:
             await trio.lowlevel.wait_readable(self.socket)
-        except (trio.ClosedResourceError, OSError):
+        except trio.ClosedResourceError, OSError:
             return
 
         # Unread bytes keep the socket readable, so this has to poll.

@@ -42,7 +42,7 @@ def read_hello(received: bytes) -> ClientHello | None:
             break
     try:
         return _read_message(message)
-    except (IndexError, UnicodeDecodeError, ValueError):
+    except IndexError, UnicodeDecodeError, ValueError:
         return ClientHello()
 
 

@@ -11,14 +11,14 @@ import select
 from collections.abc import Callable
 from functools import partial
 from time import perf_counter
-from typing import Final, TypeAlias
+from typing import Final
 
 import structlog
 import trio
 
 _log = structlog.get_logger("orca.proxy")
 
-Handler: TypeAlias = Callable[[int], None]
+type Handler = Callable[[int], None]
 """Receives the epoll event mask."""
 
 READABLE: Final = select.EPOLLIN | select.EPOLLRDHUP

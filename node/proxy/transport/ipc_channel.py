@@ -3,7 +3,7 @@
 import socket
 from collections import deque
 from contextlib import suppress
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 import msgspec
 import structlog
@@ -14,12 +14,11 @@ from orca.framing import FrameReader, encode_frame
 
 _log = structlog.get_logger("orca.proxy")
 
-Received = TypeVar("Received")
 _BYTES: Final = 64 * 1024
 _SOCKETS_MAX: Final = 64
 
 
-class Channel(Generic[Received]):
+class Channel[Received]:
     """One end of a channel; `kind` is the type of incoming messages.
 
     The two ends can differ in version if Orca was upgraded while the node was running. An undecodable message is then

@@ -146,7 +146,7 @@ class RemoteReplicas:
     def _not_here(self, allocation: AllocationId, port: int) -> NotFoundError:
         return NotFoundError(f"{self._mesh.node} has no replica {allocation} with port {port}")
 
-    async def _run_tunnel(self, node: NodeId, target: Target, near: trio.SocketStream, call: "_DialAttempt") -> None:
+    async def _run_tunnel(self, node: NodeId, target: Target, near: trio.SocketStream, call: _DialAttempt) -> None:
         call.reason = "connection attempt cancelled"
         try:
             with call.scope:

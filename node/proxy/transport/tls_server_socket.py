@@ -119,7 +119,7 @@ class TlsSocket:
                     piece = self._tls.read(left)
                 except ssl.SSLWantReadError:
                     continue  # incomplete record
-                except (ssl.SSLZeroReturnError, ssl.SSLEOFError):
+                except ssl.SSLZeroReturnError, ssl.SSLEOFError:
                     piece = b""
                 if not piece:
                     self._has_ended = True
@@ -202,9 +202,8 @@ def suppress_sni_tracebacks() -> Iterator[None]:
     """
     before = sys.unraisablehook
 
-    def hook(unraisable: "sys.UnraisableHookArgs") -> None:
-        # Python 3.14 names the callback in the message. Earlier versions pass the name as the object.
-        is_about_name = "ssl servername callback" in (unraisable.err_msg or "") or isinstance(unraisable.object, bytes)
+    def hook(unraisable: sys.UnraisableHookArgs) -> None:
+        is_about_name = "ssl servername callback" in (unraisable.err_msg or "")
         if not (is_about_name and isinstance(unraisable.exc_value, UnicodeDecodeError)):
             before(unraisable)
 

@@ -3,12 +3,12 @@
 import errno
 import socket
 import struct
-from typing import Final, TypeAlias
+from typing import Final
 
 from node.proxy.transport.datagram_relay import BYTES_MAX
 from orca.errors import AddressInUseError
 
-Client: TypeAlias = tuple[str, int] | tuple[str, int, int, int]
+type Client = tuple[str, int] | tuple[str, int, int, int]
 """A socket address as returned by the kernel."""
 _PACKET_INFO: Final = {socket.AF_INET: (socket.IPPROTO_IP, 8), socket.AF_INET6: (socket.IPPROTO_IPV6, 50)}
 """Level and type of the control message that carries the local address (Linux ip(7) and ipv6(7))."""

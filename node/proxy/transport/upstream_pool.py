@@ -5,7 +5,7 @@ from collections import deque
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 from weakref import WeakSet
 
 import trio
@@ -20,7 +20,7 @@ from orca.clock_rng_ids import Clock
 from orca.model.ids import AllocationId
 from orca.model.units import Instant
 
-_Key: TypeAlias = tuple[AllocationId, str, int, bool, str]
+type _Key = tuple[AllocationId, str, int, bool, str]
 SILENCE_MS: Final = 5000
 SAFE_IDLE_S: Final = 0.9
 """A request that cannot be sent twice gets no connection that has been idle for longer, because the server may be
@@ -32,7 +32,7 @@ def _key(target: Target) -> _Key:
     return (target.allocation, target.host, target.host_port, target.speaks_http2, target.client)
 
 
-Dial: TypeAlias = Callable[[Target], Awaitable[trio.SocketStream]]
+type Dial = Callable[[Target], Awaitable[trio.SocketStream]]
 """Connects to a target; raises OSError."""
 
 

@@ -6,7 +6,7 @@ created only when needed: the response is large or streamed, or the request move
 
 import socket
 from collections.abc import Callable, Mapping
-from typing import Final, Protocol, TypeAlias, cast
+from typing import Final, Protocol, cast
 
 from node.proxy.errors import UpstreamLostError
 from node.proxy.transport.buffered_socket import BufferedSocket, bare_socket
@@ -43,7 +43,7 @@ class InProcessReplica(Protocol):
         ...
 
 
-InProcessReplicas: TypeAlias = Mapping[AllocationId, InProcessReplica]
+type InProcessReplicas = Mapping[AllocationId, InProcessReplica]
 """All in-process replicas, by allocation."""
 
 

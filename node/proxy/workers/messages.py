@@ -1,7 +1,5 @@
 """Messages between the node and its proxy workers; sockets are passed alongside them."""
 
-from typing import TypeAlias
-
 import msgspec
 
 from node.core.acme_challenge import ChallengeResponse
@@ -152,7 +150,7 @@ class PassedSpan(msgspec.Struct, frozen=True):
     rest: Span
 
     @classmethod
-    def of(cls, span: Span) -> "PassedSpan":
+    def of(cls, span: Span) -> PassedSpan:
         """Wrap `span` for sending."""
         return cls(span.trace.to_bytes(16), msgspec.structs.replace(span, trace=0))
 
@@ -171,7 +169,7 @@ class Report(msgspec.Struct, frozen=True, kw_only=True, tag="Report"):
     spans: tuple[PassedSpan, ...] = ()
 
 
-NodeMessage: TypeAlias = (
+type NodeMessage = (
     Begin
     | Serve
     | Services
@@ -185,7 +183,7 @@ NodeMessage: TypeAlias = (
     | StopAccepting
 )
 """Messages from the node."""
-WorkerMessage: TypeAlias = RoutesApplied | Drained | ConnectionsFinished | Dial | Confirm | PassedOn | ForGate | Report
+type WorkerMessage = RoutesApplied | Drained | ConnectionsFinished | Dial | Confirm | PassedOn | ForGate | Report
 """Messages from a worker."""
 
 

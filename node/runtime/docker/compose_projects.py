@@ -3,7 +3,7 @@
 import os
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 import trio
 
@@ -18,7 +18,6 @@ from orca.model.ids import ProjectName
 if TYPE_CHECKING:
     import docker
 
-T = TypeVar("T")
 _LABEL: Final = "com.docker.compose."
 
 
@@ -31,7 +30,7 @@ class ComposeProjects:
     async def containers(self, name: str) -> tuple[ComposeContainer, ...]:
         """Return the containers of project `name`, including stopped ones but not those of `docker compose run`."""
 
-        def inspect(client: "docker.APIClient") -> list[ComposeContainer]:
+        def inspect(client: docker.APIClient) -> list[ComposeContainer]:
             import docker.errors
 
             found = []
@@ -76,7 +75,7 @@ class ComposeProjects:
     async def published_ports(self, containers: Sequence[ComposeContainer]) -> dict[int, int]:
         """Return the TCP ports that the running `containers` publish on every address, each with its target."""
 
-        def inspect(client: "docker.APIClient") -> dict[int, int]:
+        def inspect(client: docker.APIClient) -> dict[int, int]:
             import docker.errors
 
             bindings: list[tuple[str, Any]] = []
@@ -97,7 +96,7 @@ class ComposeProjects:
     async def stop(self, containers: Sequence[ComposeContainer]) -> None:
         """Stop dependents first, each with its own grace period, and keep Docker from ever restarting them."""
 
-        def stop(one: ComposeContainer, client: "docker.APIClient") -> None:
+        def stop(one: ComposeContainer, client: docker.APIClient) -> None:
             import docker.errors
 
             with suppress(docker.errors.NotFound):  # that of `docker compose run --rm` removes itself
@@ -111,7 +110,7 @@ class ComposeProjects:
     async def restore(self, containers: Sequence[ComposeContainer]) -> None:
         """Undo `stop`. A container that fails to start does not keep the others from starting."""
 
-        def restore(one: ComposeContainer, client: "docker.APIClient") -> None:
+        def restore(one: ComposeContainer, client: docker.APIClient) -> None:
             if one.restart != "no":
                 _set_restart_policy(client, one.id, one.restart, one.restart_attempts)
             if one.is_running:
@@ -130,7 +129,7 @@ class ComposeProjects:
         self,
         containers: Sequence[ComposeContainer],
         verb: str,
-        call: "Callable[[ComposeContainer, docker.APIClient], None]",
+        call: Callable[[ComposeContainer, docker.APIClient], None],
     ) -> None:
         errors: list[OrcaError] = []
 
@@ -146,11 +145,11 @@ class ComposeProjects:
         if errors:
             raise errors[0]
 
-    async def _query(self, call: "Callable[[docker.APIClient], T]") -> T:
+    async def _query[T](self, call: Callable[[docker.APIClient], T]) -> T:
         return await _converted(self._calls.query("compose", call), "list Compose projects")
 
 
-async def _converted(call: Awaitable[T], task: str) -> T:
+async def _converted[T](call: Awaitable[T], task: str) -> T:
     try:
         return await call
     except DockerApiError as refusal:

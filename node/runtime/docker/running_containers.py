@@ -24,7 +24,7 @@ class Publisher(NamedTuple):
     compose_project: str
 
 
-def publishers(client: "docker.APIClient", port: int) -> list[Publisher]:
+def publishers(client: docker.APIClient, port: int) -> list[Publisher]:
     """Return the running containers that publish a TCP port on the host. Blocks."""
     found = []
     for entry in client.containers():
@@ -35,13 +35,13 @@ def publishers(client: "docker.APIClient", port: int) -> list[Publisher]:
     return found
 
 
-def running_with_mounts(client: "docker.APIClient", filters: dict[str, Any] | None = None) -> list[dict[str, Any]]:
+def running_with_mounts(client: docker.APIClient, filters: dict[str, Any] | None = None) -> list[dict[str, Any]]:
     """Return the list entries of the running or paused containers that have mounts. Blocks."""
     listed = (one for one in client.containers(all=True, filters=filters) if one.get("Mounts"))
     return [one for one in listed if _is_running(client, one)]
 
 
-def running_writers(source: str, client: "docker.APIClient") -> list[dict[str, Any]]:
+def running_writers(source: str, client: docker.APIClient) -> list[dict[str, Any]]:
     """Return the list entries of the running or paused containers that may write to a volume or host path. Blocks."""
     # An inspection waits while its container starts, so the containers without this mount are left out first.
     writers = [entry for entry in client.containers(all=True) if _may_write(entry, source)]
@@ -53,7 +53,7 @@ def _may_write(entry: dict[str, Any], source: str) -> bool:
     return any(mount.get("RW") and source in {mount.get("Name"), mount.get("Source")} for mount in mounts)
 
 
-def _is_running(client: "docker.APIClient", entry: dict[str, Any]) -> bool:
+def _is_running(client: docker.APIClient, entry: dict[str, Any]) -> bool:
     import docker.errors
 
     if entry["State"] in {"running", "paused"}:
@@ -68,7 +68,7 @@ def _is_running(client: "docker.APIClient", entry: dict[str, Any]) -> bool:
         raise
 
 
-def published_ports(client: "docker.APIClient") -> list[PublishedPort]:
+def published_ports(client: docker.APIClient) -> list[PublishedPort]:
     """Return the published ports of all running containers, whoever owns them, at each of their addresses. Blocks."""
     return [
         PublishedPort(protocol=port["Type"], host_port=port["PublicPort"], address=address, port=port["PrivatePort"])
@@ -80,7 +80,7 @@ def published_ports(client: "docker.APIClient") -> list[PublishedPort]:
     ]
 
 
-def neighbours(client: "docker.APIClient", node: NodeId) -> list[Neighbour]:
+def neighbours(client: docker.APIClient, node: NodeId) -> list[Neighbour]:
     """Return all running containers, and say which are replicas of `node`. Blocks."""
     found = []
     for entry in client.containers():

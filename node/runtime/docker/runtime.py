@@ -7,7 +7,7 @@ from contextlib import AbstractAsyncContextManager, AsyncExitStack, aclosing, as
 from functools import partial
 from pathlib import Path
 from types import MappingProxyType
-from typing import Any, BinaryIO, Final, TypeAlias, TypeVar
+from typing import Any, BinaryIO, Final
 
 import msgspec
 import structlog
@@ -107,7 +107,6 @@ from orca.model.spec import ContainerImage, RuntimeKind, ServiceSpec
 from orca.model.units import WallMs
 
 _log = structlog.get_logger("orca.docker")
-_Listed = TypeVar("_Listed")
 RECONNECT_WAIT_S: Final = 2.0
 """How long a deploy waits for an engine that was lost."""
 RECONNECT: Final = Backoff(first_s=0.1, max_s=2.0)
@@ -124,7 +123,7 @@ SIGKILL_EXIT_CODE: Final = 137
 _VACANT: Final[Mapping[str, Attachment]] = MappingProxyType({})
 """The addresses of a container that is known to have stopped, until its next inspection."""
 
-Report: TypeAlias = Callable[[RuntimeState], None]
+type Report = Callable[[RuntimeState], None]
 
 
 class DockerLimits(msgspec.Struct, frozen=True, kw_only=True):
@@ -379,7 +378,7 @@ class DockerRuntime:
         target = self._engine.target(f"/containers/{record.container}/json")
         try:
             return read_instance(await self._engine.get_json(target, timeout_s=INSPECT_TIMEOUT_S)).is_oom_killed
-        except (OrcaError, DockerApiError):
+        except OrcaError, DockerApiError:
             return False
 
     def _add(
@@ -435,7 +434,7 @@ class DockerRuntime:
         """Return the running container that publishes a TCP port. Raises RuntimeUnavailableError."""
         return next(iter(await self._list("list_publishers", lambda client: publishers(client, port))), None)
 
-    async def _list(self, name: str, read: Callable[[Any], list[_Listed]]) -> list[_Listed]:
+    async def _list[Listed](self, name: str, read: Callable[[Any], list[Listed]]) -> list[Listed]:
         try:
             return await self.calls.query(name, read)
         except DockerApiError as refusal:

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterable, Mapping
 from importlib import import_module
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 import structlog
 import trio
@@ -13,7 +13,6 @@ from node.runtime.gpu.nvml import GpuFault, GpuReading, GpuSession, Nvml
 from orca.model.event import EventKind, Severity
 from orca.model.gpu import GpuFacts
 
-T = TypeVar("T")
 READ_S: Final = 5.0
 RETRY_S: Final = 60.0
 CALL_TIMEOUT_S: Final = 10.0
@@ -124,7 +123,7 @@ class GpuWatch:
         return found
 
 
-async def _in_thread(ask: Callable[[], T]) -> T:
+async def _in_thread[T](ask: Callable[[], T]) -> T:
     with trio.fail_after(CALL_TIMEOUT_S):
         return await trio.to_thread.run_sync(ask, abandon_on_cancel=True)
 

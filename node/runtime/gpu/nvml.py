@@ -2,14 +2,12 @@
 
 import ctypes
 from collections.abc import Callable
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, Protocol
 
 import msgspec
 
 from orca.model.gpu import GpuFacts
 from orca.model.units import Bytes
-
-T = TypeVar("T")
 
 GPUS_MAX: Final = 64
 FAULTS_MAX: Final = 16
@@ -96,7 +94,7 @@ class GpuSession:
     def _read(self, index: int, handle: Any) -> GpuReading:
         nvml = self._nvml
 
-        def known(ask: Callable[[], T]) -> T | None:
+        def known[T](ask: Callable[[], T]) -> T | None:
             return self._known(ask, index)
 
         memory = known(lambda: nvml.nvmlDeviceGetMemoryInfo(handle))
@@ -138,7 +136,7 @@ class GpuSession:
             found.append(GpuFault(index=index, xid=int(event.eventData)))
         return tuple(found)
 
-    def _known(self, ask: Callable[[], T], index: int | None = None) -> T | None:
+    def _known[T](self, ask: Callable[[], T], index: int | None = None) -> T | None:
         try:
             return ask()
         except self._nvml.NVMLError as error:

@@ -68,7 +68,7 @@ def first_lines(error: Exception) -> str:
     return " ".join(str(error).split())[:_MESSAGE_MAX]
 
 
-def make_engine() -> "wasmtime.Engine":
+def make_engine() -> wasmtime.Engine:
     """Create an engine with the node's configuration, which machine code is specific to."""
     import wasmtime
     from wasmtime import _ffi as ffi
@@ -92,12 +92,12 @@ def _may_reserve() -> bool:
     flags = getattr(mmap, "MAP_PRIVATE", 0) | getattr(mmap, "MAP_ANONYMOUS", 0) | getattr(mmap, "MAP_NORESERVE", 0x4000)
     try:
         mmap.mmap(-1, 2 * _POOL_MEMORIES * _SLOT_BYTES, flags=flags, prot=0).close()
-    except (OSError, ValueError, OverflowError):
+    except OSError, ValueError, OverflowError:
         return False
     return True
 
 
-def _use_pool(config: "wasmtime.Config") -> None:
+def _use_pool(config: wasmtime.Config) -> None:
     """Enable the pooling allocator, which makes instantiation a fifth cheaper than mmap."""
     from wasmtime import _ffi as ffi  # not exposed by the binding's classes
 

@@ -382,7 +382,7 @@ class WasmRuntime:
     def _note(self, record: _Record) -> Callable[[str], None]:
         return lambda text: self._chores.submit(lambda: record.log.note(text))
 
-    def _make_network(self, record: _Record) -> "GuestNetwork":
+    def _make_network(self, record: _Record) -> GuestNetwork:
         from node.runtime.wasm.guest_network import GuestNetwork
 
         allowed = AllowedHosts(_module_of(record.workload).allowed_hosts)

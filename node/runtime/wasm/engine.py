@@ -57,7 +57,7 @@ _NOT_PLAIN: Final = frozenset(("fd_renumber",))
 class DefineHost(Protocol):
     """Replaces some of the engine's host functions with Orca's."""
 
-    def __call__(self, linker: "wasmtime.Linker", *, has_files: bool) -> None:
+    def __call__(self, linker: wasmtime.Linker, *, has_files: bool) -> None:
         """Define them in `linker`; `has_files` is False for guests with only standard streams."""
         ...
 
@@ -120,7 +120,7 @@ class WasmEngine:
     Any task may call `load`; everything else is used only from threads.
     """
 
-    def __init__(self, cache_dir: Path, define_host: "DefineHost") -> None:
+    def __init__(self, cache_dir: Path, define_host: DefineHost) -> None:
         self._cache_dir = cache_dir
         self._define_host = define_host
         self._engine: wasmtime.Engine | None = None
@@ -171,7 +171,7 @@ class WasmEngine:
         if self._engine is not None:
             self._engine.increment_epoch()
 
-    def _prepare_engine(self) -> "wasmtime.Engine":
+    def _prepare_engine(self) -> wasmtime.Engine:
         if self._engine is None:
             self._engine = shared_engine()
             self._linker = _make_linker(self._engine)
@@ -230,11 +230,11 @@ class WasmEngine:
             replace_file(self._cache_path(key), content, is_synced=True, mode=0o600)
 
 
-_shared: list["wasmtime.Engine"] = []
+_shared: list[wasmtime.Engine] = []
 _shared_lock: Final = threading.Lock()
 
 
-def shared_engine() -> "wasmtime.Engine":
+def shared_engine() -> wasmtime.Engine:
     """Return the process-wide engine; there is not enough address space for many engine pools."""
     with _shared_lock:
         if not _shared:
@@ -243,7 +243,7 @@ def shared_engine() -> "wasmtime.Engine":
         return _shared[0]
 
 
-def _make_linker(engine: "wasmtime.Engine") -> "wasmtime.Linker":
+def _make_linker(engine: wasmtime.Engine) -> wasmtime.Linker:
     import wasmtime
 
     linker = wasmtime.Linker(engine)
@@ -262,7 +262,7 @@ def _compile(content: bytes) -> bytes:
         raise RuntimeFailedError(f"the WebAssembly compiler failed: {error}") from error
 
 
-def _deserialize(engine: "wasmtime.Engine", machine_code: bytes) -> Any:
+def _deserialize(engine: wasmtime.Engine, machine_code: bytes) -> Any:
     """Load tagged machine code as a `Module` or `Component`; None if it was built for another engine."""
     import wasmtime
     import wasmtime.component
@@ -276,7 +276,7 @@ def _deserialize(engine: "wasmtime.Engine", machine_code: bytes) -> Any:
 
 
 def _describe(
-    digest: str, engine: "wasmtime.Engine", linkers: "tuple[wasmtime.Linker, wasmtime.Linker]", compiled: Any
+    digest: str, engine: wasmtime.Engine, linkers: tuple[wasmtime.Linker, wasmtime.Linker], compiled: Any
 ) -> Program:
     """Link `compiled` into a `Program`; `linkers` are for guests with and without directories."""
     import wasmtime
@@ -296,7 +296,7 @@ def _describe(
     return Program(digest=digest, world=WasmWorld.COMMAND, engine=engine, module=compiled, pre=pre, plain_pre=plain_pre)
 
 
-def _describe_component(digest: str, engine: "wasmtime.Engine", compiled: "wasmtime.component.Component") -> Program:
+def _describe_component(digest: str, engine: wasmtime.Engine, compiled: wasmtime.component.Component) -> Program:
     import wasmtime
 
     from node.runtime.wasm.component_linker import ComponentLinker

@@ -86,7 +86,7 @@ class GuestNetwork:
         self._lookups = trio.CapacityLimiter(_LOOKUPS_MAX)  # its own, so that slow DNS takes no thread from the node
         self._denials: set[str] = set()
 
-    def start(self, work: Callable[["GuestNetwork"], Awaitable[None]]) -> Callable[[], None]:
+    def start(self, work: Callable[[GuestNetwork], Awaitable[None]]) -> Callable[[], None]:
         """Run `work` on the event loop and return a function that cancels it. Both are for the guest's thread.
 
         Raises `ConnectionLimitError`.

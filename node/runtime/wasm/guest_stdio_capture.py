@@ -67,7 +67,7 @@ class Stdio:
         }
         self._kept = kept  # a cast does not keep its source alive
 
-    def define(self, linker: "wasmtime.Linker") -> None:
+    def define(self, linker: wasmtime.Linker) -> None:
         """Replace the engine's two functions in `linker`."""
         import wasmtime
 

@@ -127,7 +127,7 @@ class Exchange:
         except h11.LocalProtocolError:
             self.response_body.end("HTTP-protocol-error")
             exchange.cancel()
-        except (trio.BrokenResourceError, trio.ClosedResourceError):
+        except trio.BrokenResourceError, trio.ClosedResourceError:
             return  # the server may have responded before it closed
         finally:
             if body is not None:
@@ -151,7 +151,7 @@ class Exchange:
                     return "HTTP-protocol-error"
         except trio.TooSlowError:
             return "connection-read-timeout"
-        except (trio.BrokenResourceError, trio.ClosedResourceError):
+        except trio.BrokenResourceError, trio.ClosedResourceError:
             return "connection-terminated"
         except h11.RemoteProtocolError:
             return "HTTP-response-incomplete" if self._http.trailing_data[1] else "HTTP-protocol-error"

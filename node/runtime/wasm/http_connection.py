@@ -110,7 +110,7 @@ class Connection:
             self._unshown = received
         return found
 
-    async def next_event(self) -> "h11.Event | type[h11.PAUSED] | type[h11.NEED_DATA]":
+    async def next_event(self) -> h11.Event | type[h11.PAUSED] | type[h11.NEED_DATA]:
         """Return h11's next event, reading as needed. Raises `h11.RemoteProtocolError`."""
         while (event := self.http.next_event()) is h11.NEED_DATA:
             if self.http.they_are_waiting_for_100_continue:
@@ -133,7 +133,7 @@ class Connection:
             if isinstance(event, h11.EndOfMessage):
                 pipe.trailers = list(event.headers)
                 pipe.end()
-        except (h11.RemoteProtocolError, DisconnectedError):
+        except h11.RemoteProtocolError, DisconnectedError:
             pipe.end("HTTP-protocol-error")
         finally:
             pipe.end("connection-terminated")

@@ -178,7 +178,7 @@ class AllocationLog:
             return [], number if is_last else number + 1, offset if is_last else 0, is_last
         return _parse(whole), number, offset + len(whole), False
 
-    async def lines(self, *, follow: bool, tail: int | None, since_ms: WallMs | None) -> AsyncGenerator[LogLine, None]:
+    async def lines(self, *, follow: bool, tail: int | None, since_ms: WallMs | None) -> AsyncGenerator[LogLine]:
         """Yield log lines as specified by `Runtime.logs`."""
         number, offset = 0, 0
         last: deque[LogLine] = deque(maxlen=_TAIL_DEFAULT_MAX if tail is None else tail)

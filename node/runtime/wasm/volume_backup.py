@@ -46,7 +46,7 @@ class WasmVolumeData:
         return VolumePlace(Path(await trio.Path(await self._existing(project, volume)).resolve()))
 
     @asynccontextmanager
-    async def read(self, project: ProjectName, volume: str) -> AsyncGenerator[AsyncIterator[bytes], None]:
+    async def read(self, project: ProjectName, volume: str) -> AsyncGenerator[AsyncIterator[bytes]]:
         """Stream the volume as a tar with its files under `volume/`. Raises NotFoundError or RuntimeFailedError."""
         directory = await self._existing(project, volume)
         async with aclosing(_in_threads(_packed(directory))) as pieces:
@@ -71,7 +71,7 @@ class WasmVolumeData:
         return self._volumes_dir / project / volume
 
 
-async def _in_threads(pieces: Iterator[bytes]) -> AsyncGenerator[bytes, None]:
+async def _in_threads(pieces: Iterator[bytes]) -> AsyncGenerator[bytes]:
     while piece := await trio.to_thread.run_sync(next, pieces, b""):
         yield piece
 
@@ -127,7 +127,7 @@ def _replace(directory: Path, packed: IO[bytes]) -> None:
 def _unpack(tar: tarfile.TarFile, entry: tarfile.TarInfo, root: Path) -> None:
     """Extract one entry, owned by the node's user, without following links or replacing files.
 
-    `extractall` is unsafe: its filter is missing before Python 3.11.4, and links can bypass it (CVE-2025-4517).
+    `extractall` is unsafe: links have bypassed its filter (CVE-2025-4517).
     """
     path = root / entry.name
     if entry.isdir():

@@ -98,7 +98,7 @@ def native() -> _Native:
     return _native
 
 
-def watch(store: "wasmtime.Store", call: Call) -> int:
+def watch(store: wasmtime.Store, call: Call) -> int:
     """Make the engine check `call` on every tick, and return the number to pass to `forget`."""
     c = native()
     number = next(c.numbers)
@@ -113,7 +113,7 @@ def forget(number: int) -> None:
     native().calls.pop(number, None)
 
 
-def limit_store(store: "wasmtime.Store", memory_bytes_max: int) -> None:
+def limit_store(store: wasmtime.Store, memory_bytes_max: int) -> None:
     """Limit the resources that one instance may allocate."""
     store.set_limits(
         memory_size=memory_bytes_max,
@@ -166,7 +166,7 @@ def run_core(program: Program, setup: Setup, call: Call, stdout: Output, stderr:
     return classify_exit(exit_code, error, call, memory_bytes, setup.memory_bytes_max, cpu_ns)
 
 
-def set_wasi(store: "wasmtime.Store", setup: Setup, *streams: Output) -> tuple[int, ...]:
+def set_wasi(store: wasmtime.Store, setup: Setup, *streams: Output) -> tuple[int, ...]:
     """Configure the engine's WASI and return the numbers of its outputs. Raises `wasmtime.WasmtimeError`.
 
     `streams` are stdout and stderr, or empty if Orca's own host functions handle them.
@@ -297,7 +297,7 @@ def _memory_bytes(instance: Any, context: Any) -> int:
     return int(ffi.wasmtime_memory_data_size(context, ctypes.byref(item.of.memory)))
 
 
-def define_host(linker: "wasmtime.Linker", *, has_files: bool) -> None:
+def define_host(linker: wasmtime.Linker, *, has_files: bool) -> None:
     """Replace the engine's uninterruptible `poll_oneoff`, and capture the output of guests without files."""
     import wasmtime
 

@@ -234,7 +234,7 @@ class DeployEndpoints:
         return lines_response(self._build(tar, order))
 
     @contextlib.asynccontextmanager
-    async def _build(self, tar: AsyncIterator[bytes], order: ImageBuild) -> AsyncGenerator[AsyncIterator[bytes], None]:
+    async def _build(self, tar: AsyncIterator[bytes], order: ImageBuild) -> AsyncGenerator[AsyncIterator[bytes]]:
         async with (
             self.uploads.build(tar, order) as lines,
             aclosing(_build_lines(lines, order.tag)) as pieces,
@@ -256,7 +256,7 @@ def deployer_projects(caller: Caller, request: DeployRequest) -> tuple[ProjectNa
     return tuple(dict.fromkeys((*caller.visible_projects, *deployed)))
 
 
-async def _build_lines(lines: AsyncIterator[str], tag: str) -> AsyncGenerator[bytes, None]:
+async def _build_lines(lines: AsyncIterator[str], tag: str) -> AsyncGenerator[bytes]:
     try:
         async for line in lines:
             yield msgspec.json.encode({"line": line}) + b"\n"
@@ -306,7 +306,7 @@ def _with_options(request: DeployRequest, query: SpecsQuery) -> DeployRequest:
     )
 
 
-def _load(content: bytes, filename: str, project: ProjectName | None) -> "LoadedFile":
+def _load(content: bytes, filename: str, project: ProjectName | None) -> LoadedFile:
     from orca.specs.text_loader import load_text  # imported lazily: the parsers take 2.5 MB that most nodes never need
 
     return load_text(content, filename=filename, project=project)

@@ -78,7 +78,7 @@ class GitPushEndpoints:
         return StreamResponse(headers=(("content-type", PUSH_RESULT), _FRESH), content=self._push(call))
 
     @asynccontextmanager
-    async def _push(self, call: Call[NoQuery, NoBody]) -> AsyncGenerator[AsyncIterator[bytes], None]:
+    async def _push(self, call: Call[NoQuery, NoBody]) -> AsyncGenerator[AsyncIterator[bytes]]:
         pushes = self.pushes
         body = call.request.chunks(pushes.body_bytes_max)
         async with AsyncExitStack() as stack:

@@ -46,8 +46,8 @@ class ServiceBlobEndpoints:
 
 
 @asynccontextmanager
-async def _content(path: Path) -> AsyncGenerator[AsyncIterator[bytes], None]:
-    async def chunks() -> AsyncGenerator[bytes, None]:
+async def _content(path: Path) -> AsyncGenerator[AsyncIterator[bytes]]:
+    async def chunks() -> AsyncGenerator[bytes]:
         while chunk := await file.read(CHUNK_BYTES):
             yield chunk
 

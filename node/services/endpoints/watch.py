@@ -50,7 +50,7 @@ class WatchEndpoints:
         """Services that do not exist are omitted from the stream."""
         return sse_response(partial(self._services, call.caller, call.query.service))
 
-    async def _services(self, caller: Caller, only: tuple[ServiceId, ...]) -> AsyncGenerator[bytes, None]:
+    async def _services(self, caller: Caller, only: tuple[ServiceId, ...]) -> AsyncGenerator[bytes]:
         told: tuple[tuple[ServiceView, ...], tuple[FailoverView, ...]] | None = None
         seen = self.observed.changes
         said_at = trio.current_time()

@@ -81,7 +81,7 @@ class PushReceiver:
     @asynccontextmanager
     async def receive(
         self, project: ProjectName, caller: Caller, body: AsyncIterator[bytes], *, is_sha256: bool
-    ) -> AsyncGenerator[AsyncIterator[bytes], None]:
+    ) -> AsyncGenerator[AsyncIterator[bytes]]:
         """Pipe `body` to git and yield its output. Leaving the context aborts the push.
 
         Raises InvalidRequestError, NotAvailableError, or ConflictError if the project has too many pushes in progress.
@@ -136,7 +136,7 @@ class PushReceiver:
     @asynccontextmanager
     async def workspace(
         self, project: ProjectName, caller: Caller, ticket: int
-    ) -> AsyncGenerator[tuple[Path, dict[str, str]], None]:
+    ) -> AsyncGenerator[tuple[Path, dict[str, str]]]:
         """Yield a temporary directory with an API socket for one deploy, and the hook's environment."""
         await self._prepare()
         folder = Path(tempfile.mkdtemp(prefix="push-", dir=self._path))
@@ -166,7 +166,7 @@ def _remove(folders: Iterable[Path]) -> None:
 
 
 @asynccontextmanager
-async def _running(command: list[str], environ: dict[str, str], said: Path) -> AsyncGenerator[trio.Process, None]:
+async def _running(command: list[str], environ: dict[str, str], said: Path) -> AsyncGenerator[trio.Process]:
     """Run a process with stderr in `said`, and kill its process group on exit."""
     with said.open("wb") as stderr:
         async with helper_process(command, stop=_terminate, env=environ, stderr=stderr, start_new_session=True) as git:
@@ -196,7 +196,7 @@ async def _feed(process: trio.Process, body: AsyncIterator[bytes]) -> None:
     await process.stdin.aclose()
 
 
-async def _output(process: trio.Process, said: Path) -> AsyncGenerator[bytes, None]:
+async def _output(process: trio.Process, said: Path) -> AsyncGenerator[bytes]:
     """Yield git's output, then the reason for a failure that git does not report itself."""
     assert process.stdout is not None, "opened with a pipe"
     began_at = trio.current_time()

@@ -1,7 +1,7 @@
 """Find the services and the revisions that a project ran at an earlier time. No I/O."""
 
 from collections.abc import Collection, Sequence
-from typing import Final, TypeAlias
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -17,7 +17,7 @@ from orca.model.ids import ProjectName, ServiceId, display_name
 from orca.model.units import WallMs
 
 KEEP_RELEASE: Final = "deploy the earlier code first, and then restore only the data with --keep-release"
-Goals: TypeAlias = dict[ServiceId, ServiceGoal]
+type Goals = dict[ServiceId, ServiceGoal]
 
 
 class ReleaseHistory:

@@ -180,7 +180,7 @@ async def serve_session(
         nursery.cancel_scope.cancel()
 
 
-async def _discard_input(websocket: "WebSocketConnection") -> None:
+async def _discard_input(websocket: WebSocketConnection) -> None:
     """Keep reading, or unread input would hold up the client's close frame."""
     from trio_websocket import ConnectionClosed
 
@@ -190,7 +190,7 @@ async def _discard_input(websocket: "WebSocketConnection") -> None:
 
 
 async def _session(
-    call: Call[Any, NoBody], websocket: "WebSocketConnection", enter: Enter, *, announces_start: bool
+    call: Call[Any, NoBody], websocket: WebSocketConnection, enter: Enter, *, announces_start: bool
 ) -> ExecEnd | None:
     """Run the session and return its final frame; None if the client disconnected."""
     from trio_websocket import ConnectionClosed
@@ -210,7 +210,7 @@ class _Relay:
     """Relays frames between a WebSocket and a session until the command exits or the client disconnects."""
 
     def __init__(
-        self, http: Request, websocket: "WebSocketConnection", session: ExecSession, standing: RevocationWatcher
+        self, http: Request, websocket: WebSocketConnection, session: ExecSession, standing: RevocationWatcher
     ) -> None:
         self._standing = standing
         self._http = http

@@ -87,14 +87,14 @@ class FileEndpoints:
     @asynccontextmanager
     async def _read(
         self, call: Call[FilesQuery, NoBody], replica: PlacedReplica
-    ) -> AsyncGenerator[AsyncIterator[bytes], None]:
+    ) -> AsyncGenerator[AsyncIterator[bytes]]:
         async with self._files(call, replica) as files, files.read(replica.allocation, call.query.path) as chunks:
             yield chunks
 
     @asynccontextmanager
     async def _files(
         self, call: Call[FilesQuery, NoBody], replica: PlacedReplica
-    ) -> AsyncGenerator[ContainerFiles | ReplicaFileCalls, None]:
+    ) -> AsyncGenerator[ContainerFiles | ReplicaFileCalls]:
         if call.far is not None and self.replicas.by_other_node([replica]):
             try:
                 async with call.far.client(replica.node, call.caller, answer_s=TRANSFER_TIMEOUT_S) as client:

@@ -62,7 +62,7 @@ class LogsStatsEndpoints:
         )
 
     @contextlib.asynccontextmanager
-    async def _logs(self, call: Call[LogsQuery, NoBody]) -> AsyncGenerator[AsyncIterator[bytes], None]:
+    async def _logs(self, call: Call[LogsQuery, NoBody]) -> AsyncGenerator[AsyncIterator[bytes]]:
         caller, query = call.caller, call.query
         if caller.session is not None or not caller.has_role(DEPLOYER):
             query = msgspec.structs.replace(query, redacted=True)
@@ -76,7 +76,7 @@ class LogsStatsEndpoints:
 
 async def _log_lines(
     records: AsyncIterator[LogRecord], batch_bytes: int, mask: Callable[[ServiceId, str], str] | None
-) -> AsyncGenerator[bytes, None]:
+) -> AsyncGenerator[bytes]:
     """Encode records as JSON lines, in chunks of about `batch_bytes` (0: one chunk per record)."""
     encoder = msgspec.json.Encoder()
     batch = bytearray()

@@ -2,7 +2,7 @@
 
 import enum
 import math
-from typing import Final, TypeAlias
+from typing import Final
 
 import msgspec
 
@@ -84,7 +84,7 @@ class StartupFailed(msgspec.Struct, frozen=True, kw_only=True):
     reason: str
 
 
-HealthTransition: TypeAlias = StillStarting | BecameReady | BecameUnready | LivenessFailed | StartupFailed
+type HealthTransition = StillStarting | BecameReady | BecameUnready | LivenessFailed | StartupFailed
 
 
 class ProbeState:

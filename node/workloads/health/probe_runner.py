@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Final, TypeAlias, assert_never
+from typing import Final, assert_never
 
 import msgspec
 import structlog
@@ -78,15 +78,15 @@ class ExecOutcome(msgspec.Struct, frozen=True, kw_only=True):
     output: str = ""
 
 
-ExecCall: TypeAlias = Callable[[tuple[str, ...]], Awaitable[ExecOutcome]]
+type ExecCall = Callable[[tuple[str, ...]], Awaitable[ExecOutcome]]
 """Runs a command inside one instance; may raise OrcaError."""
-Redactor: TypeAlias = Callable[[], Awaitable[Redact]]
+type Redactor = Callable[[], Awaitable[Redact]]
 """Returns the redaction function of one instance; never raises."""
-FindListeners: TypeAlias = Callable[[], Awaitable[tuple[Listener, ...] | None]]
+type FindListeners = Callable[[], Awaitable[tuple[Listener, ...] | None]]
 """Returns the listening sockets of one instance, if they are known; may raise OrcaError."""
-FindProbes: TypeAlias = Callable[[], Awaitable[ProbeSet]]
+type FindProbes = Callable[[], Awaitable[ProbeSet]]
 """Returns the probes of one instance; may raise OrcaError, and is then called again."""
-PublishHealth: TypeAlias = Callable[[AllocationId, HealthTransition], None]
+type PublishHealth = Callable[[AllocationId, HealthTransition], None]
 """Receives one transition; must not block or raise."""
 
 

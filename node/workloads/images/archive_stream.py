@@ -21,7 +21,7 @@ async def send_archive(frames: FrameStream, peer: NodeId, chunks: AsyncIterator[
     await stream.send(b"")
 
 
-async def receive_archive(frames: FrameStream, node: NodeId, progress: Progress) -> AsyncGenerator[bytes, None]:
+async def receive_archive(frames: FrameStream, node: NodeId, progress: Progress) -> AsyncGenerator[bytes]:
     """Yield what `send_archive` sends. Raises NodeUnreachableError."""
     stream, size = ChunkStream(frames, node, CHUNK_TIMEOUT_S), 0
     while chunk := await stream.receive():

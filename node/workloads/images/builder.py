@@ -52,7 +52,7 @@ class BuildRecord:
 class ImageBuilder:
     """Builds images from a stream of their context."""
 
-    def __init__(self, docker: "DockerRuntime", logins: RegistryLogins, replica: ReplicaDriver, egress: Egress) -> None:
+    def __init__(self, docker: DockerRuntime, logins: RegistryLogins, replica: ReplicaDriver, egress: Egress) -> None:
         self._egress = egress
         self._replica = replica
         self._fingerprints: dict[str, str] = {}
@@ -171,7 +171,7 @@ class ImageBuilder:
         context: str,
         before: Collection[str],
         result: str,
-    ) -> AsyncGenerator[str, None]:
+    ) -> AsyncGenerator[str]:
         for note in notes:
             yield note
         inputs = BuildInputs()

@@ -17,7 +17,7 @@ KEPT_MIN_S: Final = 1.0
 INTERVAL_MAX_S: Final = 300.0
 
 
-async def collect_images(replica: ReplicaDriver, inventory: "ImageInventory", kept_s: float) -> None:
+async def collect_images(replica: ReplicaDriver, inventory: ImageInventory, kept_s: float) -> None:
     """Run until cancelled. An image is removed after it has been unneeded for `kept_s`."""
     kept_s = max(kept_s, KEPT_MIN_S)
     while True:

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Iterable
 from contextlib import aclosing
-from typing import Final, TypeAlias, assert_never
+from typing import Final, assert_never
 
 import msgspec
 import structlog
@@ -86,7 +86,7 @@ class Response(_Message, frozen=True):
     layers: tuple[str, ...] = ()
 
 
-ImageRequest: TypeAlias = ResolveTag | ResolveInRegistry | InspectReplica | FindImage
+type ImageRequest = ResolveTag | ResolveInRegistry | InspectReplica | FindImage
 _requests: msgspec.msgpack.Decoder[ImageRequest | FetchImage] = msgspec.msgpack.Decoder(ImageRequest | FetchImage)
 read_request: Final = reader(_requests, "image request")
 read_layer_count: Final = reader(msgspec.msgpack.Decoder(int), "image layer count")

@@ -93,7 +93,7 @@ async def check_login(registry: str, credentials: RegistryCredentials, guard: Gu
 @asynccontextmanager
 async def _session(
     registry: str, credentials: RegistryCredentials | None, guard: Guard | None
-) -> AsyncIterator["_Session"]:
+) -> AsyncIterator[_Session]:
     url = f"https://{f'registry-1.{registry}' if registry == DEFAULT_REGISTRY else registry}/v2/"
     try:
         async with GuardedClient(guard, TIMEOUT_S, uses_proxy=not _is_loopback(url)) as http:
@@ -107,7 +107,7 @@ async def _session(
         raise NotAvailableError(f"registry {registry} sent an invalid response") from error
 
 
-async def _read_pin(session: "_Session", reference: ImageReference, platform: str) -> ImagePin:
+async def _read_pin(session: _Session, reference: ImageReference, platform: str) -> ImagePin:
     async def document(kind: str, version: str) -> tuple[str, Any]:
         content = await session.get(f"{reference.path}/{kind}/{version}")
         digest = f"sha256:{hashlib.sha256(content).hexdigest()}"

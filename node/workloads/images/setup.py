@@ -54,7 +54,7 @@ class ImageService:
         replica: ReplicaDriver,
         mesh: Mesh,
         secrets: Secrets,
-        docker: "DockerRuntime | None",
+        docker: DockerRuntime | None,
         *,
         others: Callable[[], Iterable[NodeId]],
         alive: Callable[[], Mapping[NodeId, NodeFacts]],

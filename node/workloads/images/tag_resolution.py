@@ -58,7 +58,7 @@ class ImageQuery(msgspec.Struct, frozen=True, kw_only=True):
     project: ProjectName
     is_confined: bool = False
 
-    def at(self, digest: str) -> "ImageQuery":
+    def at(self, digest: str) -> ImageQuery:
         """Return the query for `digest` in the same repository."""
         return msgspec.structs.replace(self, image=f"{parse_reference(self.image).repository}@{digest}")
 
@@ -101,7 +101,7 @@ class ImageLookup:
     def __init__(
         self,
         node: NodeId,
-        docker: "DockerRuntime | None",
+        docker: DockerRuntime | None,
         builder: ImageBuilder | None,
         logins: RegistryLogins,
         egress: Egress,
@@ -114,7 +114,7 @@ class ImageLookup:
         self._logins = logins
 
     @property
-    def engine(self) -> "DockerRuntime | None":
+    def engine(self) -> DockerRuntime | None:
         """The engine, if it is available."""
         return self._docker if self._docker is not None and self._docker.state().is_available else None
 
@@ -202,7 +202,7 @@ class ImageLookup:
         registry = parse_reference(query.image).registry
         stored = await self._logins.credentials(registry, query.project)
 
-        async def attempts() -> AsyncGenerator[RegistryCredentials | None, None]:
+        async def attempts() -> AsyncGenerator[RegistryCredentials | None]:
             for one in dict.fromkeys((*stored, None, offered)):
                 yield one
             with suppress(NotAvailableError):  # the pull reports an unreadable configuration
@@ -286,7 +286,7 @@ class ImageLookup:
             raise failure from None
 
     async def _query_engine(
-        self, engine: "DockerRuntime", query: ImageQuery, credentials: RegistryCredentials | None, depth: Depth
+        self, engine: DockerRuntime, query: ImageQuery, credentials: RegistryCredentials | None, depth: Depth
     ) -> ImagePin:
         """Resolve a name with the engine's settings: mirrors, proxies, certificates and insecure registries."""
         image = query.image

@@ -19,7 +19,7 @@ BATCH_BYTES: Final = 4 * 2**20
 SPOOL_DIRECTORY: Final = "/var/tmp"  # noqa: S108 - the file has no name, and /tmp may be in memory
 
 
-async def without_base_layers(archive: AsyncIterator[bytes], count: int) -> AsyncGenerator[bytes, None]:
+async def without_base_layers(archive: AsyncIterator[bytes], count: int) -> AsyncGenerator[bytes]:
     """Yield the output of `docker save` without its first `count` layers. Raises RuntimeFailedError."""
     try:
         # The manifest, which says which file is which layer, comes last.

@@ -15,11 +15,11 @@ A release that migrates its data to a new file has to open or move the old one, 
 from collections import Counter
 from collections.abc import Collection, Iterator
 from pathlib import PurePosixPath
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from orca.model.updates.findings import is_exempt_file
 
-Paths: TypeAlias = frozenset[PurePosixPath]
+type Paths = frozenset[PurePosixPath]
 
 
 class FileUse(NamedTuple):

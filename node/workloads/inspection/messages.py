@@ -1,7 +1,5 @@
 """The leader's requests of `Purpose.INSPECTION`. The response to each is an `Inspection`."""
 
-from typing import TypeAlias
-
 import msgspec
 
 from orca.model.ids import AllocationId, LogIndex, ProjectName
@@ -74,4 +72,4 @@ class Inspection(msgspec.Struct, frozen=True, kw_only=True):
     cpu_ns: int = 0
 
 
-Request: TypeAlias = FetchPages | ReadDatabases | ReadLog | ReadCpuTime | WatchFiles | CompareFiles | Prepare
+type Request = FetchPages | ReadDatabases | ReadLog | ReadCpuTime | WatchFiles | CompareFiles | Prepare

@@ -24,7 +24,7 @@ def top_directories(volumes: Path) -> Iterator[tuple[Path, list[Path]]]:
         try:
             with os.scandir(directory) as listing:
                 entries = list(listing if depth <= 1 else islice(listing, _ENTRIES_MAX + 1))
-        except (FileNotFoundError, NotADirectoryError):  # a running app has removed it
+        except FileNotFoundError, NotADirectoryError:  # a running app has removed it
             continue
         if depth > 1 and len(entries) > _ENTRIES_MAX:
             continue

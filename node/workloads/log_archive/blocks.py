@@ -102,7 +102,9 @@ def pack(batch: Batch, redacted: dict[int, str], now_ms: int) -> Block:
     text = "\n".join(lines.texts).encode()
     if text.count(b"\n") >= len(lines):  # the message of a Wasm trap
         text = "\n".join(one.replace("\n", " ") for one in lines.texts).encode()
-    columns = msgspec.msgpack.encode((list(map(operator.sub, times, [0, *times])), lines.stderr, redacted))
+    columns = msgspec.msgpack.encode(
+        (list(map(operator.sub, times, [0, *times], strict=False)), lines.stderr, redacted)
+    )
     packed = zlib.compress(text, _LEVEL), zlib.compress(columns, _LEVEL)
     return Block(min(bounds), max(bounds), batch.cursor, batch.gaps, len(lines), len(text), *packed)
 

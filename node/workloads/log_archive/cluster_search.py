@@ -6,7 +6,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
-from typing import Final, TypeAlias
+from typing import Final
 
 import trio
 from msgspec.structs import replace
@@ -26,9 +26,9 @@ HEARTBEAT_S: Final = 1.0
 """A node that searches for a peer and finds nothing sends it an empty notice this often."""
 HANDOVER_MS: Final = 2_000
 """With `follow`, lines newer than this come from the runtimes. It covers the difference between the nodes' clocks."""
-OpenLogs: TypeAlias = Callable[[LogsQuery], AbstractAsyncContextManager[AsyncIterator[LogRecord]]]
-_Send: TypeAlias = trio.MemorySendChannel[list[LogRecord]]
-_Receive: TypeAlias = trio.MemoryReceiveChannel[list[LogRecord]]
+type OpenLogs = Callable[[LogsQuery], AbstractAsyncContextManager[AsyncIterator[LogRecord]]]
+type _Send = trio.MemorySendChannel[list[LogRecord]]
+type _Receive = trio.MemoryReceiveChannel[list[LogRecord]]
 
 
 @dataclass
@@ -43,7 +43,7 @@ class ClusterSearch:
     _pattern: LinePattern | None = None
 
     @asynccontextmanager
-    async def open(self, query: LogsQuery) -> AsyncGenerator[AsyncIterator[LogRecord], None]:
+    async def open(self, query: LogsQuery) -> AsyncGenerator[AsyncIterator[LogRecord]]:
         """Stream the lines. Raises InvalidRequestError, or NotFoundError if `previous` names an unknown service."""
         is_followed = query.follow and not query.previous
         _validate(query, is_followed=is_followed)
@@ -60,7 +60,7 @@ class ClusterSearch:
                 yield records
             nursery.cancel_scope.cancel()
 
-    async def _records(self, query: LogsQuery, receive: _Receive) -> AsyncGenerator[LogRecord, None]:
+    async def _records(self, query: LogsQuery, receive: _Receive) -> AsyncGenerator[LogRecord]:
         beat_at = trio.current_time() + HEARTBEAT_S if self.caller.is_relayed else float("inf")
         while True:
             with trio.move_on_at(beat_at) as waited:
@@ -186,7 +186,7 @@ def _plain(query: LogsQuery) -> LogsQuery:
     )
 
 
-async def _merge(readers: list[_Receive]) -> AsyncGenerator[list[LogRecord], None]:
+async def _merge(readers: list[_Receive]) -> AsyncGenerator[list[LogRecord]]:
     """Merge batches by time, keeping the order of each reader. Notices pass at once."""
     queues = [deque[LogRecord]() for _ in readers]
     heads: list[tuple[int, int]] = []

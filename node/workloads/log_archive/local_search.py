@@ -62,9 +62,7 @@ class LocalSearch:
         """Return the other nodes of the cluster, including those that gossip has forgotten."""
         return [one for one in self._recorder.state().nodes if one != self._node]
 
-    async def batches(
-        self, selection: LogSelection, pattern: LinePattern | None
-    ) -> AsyncGenerator[list[LogRecord], None]:
+    async def batches(self, selection: LogSelection, pattern: LinePattern | None) -> AsyncGenerator[list[LogRecord]]:
         """Yield the matching lines by time, and then the notices."""
         recorder, query = self._recorder, selection.query
         if query.tail is None and not query.is_search:

@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 import structlog
@@ -39,7 +39,6 @@ from orca.model.ids import AllocationId
 from orca.model.secrets import secrets_of
 from orca.model.spec import RuntimeKind
 
-T = TypeVar("T")
 POLL_S: Final = 1.0
 """How often the size of a log is checked while it has output that is not copied yet."""
 COPY_S: Final = 5.0
@@ -261,7 +260,7 @@ class LogRecorder:
                     one.is_uncertain = True
                     if not one.is_due:  # otherwise it may have been created again meanwhile
                         del self._instances[one.allocation]
-            except (OrcaError, OSError):
+            except OrcaError, OSError:
                 return False
 
             # A followed stream misses lines from the cursor's millisecond or before, which may be logged a little late.
@@ -362,7 +361,7 @@ class LogRecorder:
         elif one.redact is None or (placed is not None and not one.is_drained):
             one.redact = await self.redactor(one.allocation)
 
-    async def _in_thread(self, function: Callable[[], T]) -> T:
+    async def _in_thread[T](self, function: Callable[[], T]) -> T:
         """One thread does all the work, a batch at a time, so instances take turns."""
         return await trio.to_thread.run_sync(function, limiter=self._thread)
 

@@ -9,7 +9,7 @@ import math
 import operator
 from collections.abc import Generator, Iterator, Sequence
 from dataclasses import dataclass, field
-from typing import Final, TypeAlias
+from typing import Final
 
 from node.api.query_param_types import LogsQuery
 from node.workloads.log_archive.blocks import Block, Gap
@@ -20,7 +20,7 @@ from orca.model.core_api_view import LogRecord
 from orca.model.ids import AllocationId
 from orca.model.units import WallMs
 
-Step: TypeAlias = tuple[int, LogRecord | None]
+type Step = tuple[int, LogRecord | None]
 _STREAMS: Final = ("stdout", "stderr")
 
 

@@ -285,7 +285,7 @@ class ReconcilerDriver:
         await self._host.forget_files(order.allocation)
         return ActionResult()
 
-    _actions: Mapping[Action, Callable[["ReconcilerDriver", RunAction], Awaitable[ActionResult]]] = {
+    _actions: Mapping[Action, Callable[[ReconcilerDriver, RunAction], Awaitable[ActionResult]]] = {
         Action.PREPARE: _prepare,
         Action.LAUNCH: _launch,
         Action.INSPECT: _adopt,

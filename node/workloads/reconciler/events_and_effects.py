@@ -1,7 +1,6 @@
 """The reconciler's input events and output effects."""
 
 import enum
-from typing import TypeAlias
 
 import msgspec
 
@@ -116,7 +115,7 @@ class HealthChanged(_Value, frozen=True):
     reason: str = ""
 
 
-Event: TypeAlias = (
+type Event = (
     Tick
     | AssignmentsChanged
     | InstancesListed
@@ -191,6 +190,6 @@ class RecordEvent(_Value, frozen=True):
     reason: str = ""
 
 
-Effect: TypeAlias = (
+type Effect = (
     RunAction | CancelAction | ListInstances | StartProbes | StopProbes | StatusChanged | StatusDropped | RecordEvent
 )

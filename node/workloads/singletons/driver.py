@@ -82,7 +82,7 @@ class Singletons:
     def permits(self, state: ClusterState) -> Mapping[AllocationId, Permit]:
         """Return the permits of this node's singleton allocations; the others need none."""
         mine = list(state.allocation_table.of_node(self._node).values())
-        if len(mine) != len(self._mine) or not all(map(operator.is_, mine, self._mine)):
+        if len(mine) != len(self._mine) or not all(map(operator.is_, mine, self._mine, strict=True)):
             self._mine = mine
             self._singletons = [one for one in mine if state.spec_of(one).singleton is not None]
         self._claims = claims_of(state, self._singletons)
@@ -199,7 +199,7 @@ class Singletons:
     async def _release(self, order: Release) -> Event:
         try:
             await self.rpc.call(LeasesDone(leases=(order.lease,)), LeasesKept, timeout_s=REQUEST_TIMEOUT_S)
-        except (OrcaError, trio.TooSlowError):
+        except OrcaError, trio.TooSlowError:
             return Released(allocation=order.allocation, is_done=False)
         return Released(allocation=order.allocation)
 

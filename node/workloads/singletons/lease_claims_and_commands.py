@@ -1,7 +1,6 @@
 """Derive lease claims from allocations, and Raft commands from lease requests. No I/O."""
 
 from collections.abc import Sequence
-from typing import TypeAlias
 
 from consensus.state.cluster import ClusterState, Outcome
 from consensus.state.commands import AcquireLease, LeaseRef, ReleaseLeases, RenewLeases
@@ -22,7 +21,7 @@ from orca.model.ids import NodeId, singleton_lease
 from orca.model.spec import RuntimeKind
 from orca.model.units import WallMs
 
-LeaseCommand: TypeAlias = AcquireLease | RenewLeases | ReleaseLeases
+type LeaseCommand = AcquireLease | RenewLeases | ReleaseLeases
 
 
 def claims_of(state: ClusterState, replicas: Sequence[Allocation]) -> tuple[Claim, ...]:

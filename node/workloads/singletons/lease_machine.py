@@ -1,7 +1,7 @@
 """Acquire, renew and release this node's leases, and decide how long singletons may run. No I/O."""
 
 from collections.abc import Mapping
-from typing import Final, TypeAlias, assert_never
+from typing import Final, assert_never
 
 import msgspec
 
@@ -92,7 +92,7 @@ class Released(_Value, frozen=True):
     is_done: bool = True
 
 
-Event: TypeAlias = Tick | Observed | Ended | Acquired | Refused | Renewed | RenewFailed | Released
+type Event = Tick | Observed | Ended | Acquired | Refused | Renewed | RenewFailed | Released
 
 
 class Extend(_Value, frozen=True):
@@ -127,7 +127,7 @@ class Release(_Value, frozen=True):
     lease: LeaseRef
 
 
-Effect: TypeAlias = Extend | Forget | Acquire | Renew | Release
+type Effect = Extend | Forget | Acquire | Renew | Release
 
 
 class _Holding(msgspec.Struct, kw_only=True):

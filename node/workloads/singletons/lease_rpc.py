@@ -1,6 +1,6 @@
 """Lease RPC: the leader serves requests, locally or over the mesh."""
 
-from typing import Final, TypeVar
+from typing import Final
 
 import trio
 
@@ -24,7 +24,6 @@ from orca.errors import NotLeaderError, PeerProtocolError
 from orca.model.ids import NodeId
 
 RESPONSE_TIMEOUT_S: Final = 5.0
-T = TypeVar("T", LeaseGiven, LeasesKept)
 
 
 class LeaseRpc:
@@ -44,7 +43,7 @@ class LeaseRpc:
         )
         self.serve = self._rpc.serve
 
-    async def call(self, question: LeaseRequest, kind: type[T], *, timeout_s: float) -> T:
+    async def call[T: (LeaseGiven, LeasesKept)](self, question: LeaseRequest, kind: type[T], *, timeout_s: float) -> T:
         """Send a request to the leader. Raises its rejection, NotLeaderError, NodeUnreachableError, TooSlowError."""
         leader = self._replica.leader
         if leader is None:

@@ -1,6 +1,6 @@
 """Wire messages for lease requests to the leader. No I/O."""
 
-from typing import Final, TypeAlias
+from typing import Final
 
 import msgspec
 
@@ -50,8 +50,8 @@ class LeaseRefused(msgspec.Struct, frozen=True, kw_only=True, tag="refused"):
     error: ErrorBody
 
 
-LeaseRequest: TypeAlias = LeaseWanted | LeasesHeld | LeasesDone
-LeaseResponse: TypeAlias = LeaseGiven | LeasesKept | LeaseRefused
+type LeaseRequest = LeaseWanted | LeasesHeld | LeasesDone
+type LeaseResponse = LeaseGiven | LeasesKept | LeaseRefused
 _questions: msgspec.msgpack.Decoder[LeaseRequest] = msgspec.msgpack.Decoder(LeaseRequest)
 _answers: msgspec.msgpack.Decoder[LeaseResponse] = msgspec.msgpack.Decoder(LeaseResponse)
 encode = msgspec.msgpack.encode

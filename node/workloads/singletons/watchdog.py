@@ -48,7 +48,7 @@ def read_deadline(path: Path, boot: str) -> float | None:
     try:
         found = json.loads(path.read_text())
         return float(found["until_s"]) if found["boot"] == boot else None
-    except (OSError, ValueError, KeyError, TypeError):
+    except OSError, ValueError, KeyError, TypeError:
         return None
 
 

@@ -7,7 +7,7 @@ prints why it cannot tell.
 import posixpath
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
-from typing import Final, TypeAlias
+from typing import Final
 
 import trio
 
@@ -18,7 +18,7 @@ from node.app_data.backups.tar_summary import Database, TarSummary, describe_dat
 from node.core.redaction import Redact
 from node.workloads.health.probe_runner import ExecOutcome
 
-Run: TypeAlias = Callable[[tuple[str, ...]], Awaitable[ExecOutcome]]
+type Run = Callable[[tuple[str, ...]], Awaitable[ExecOutcome]]
 _STARTING: Final = 5
 _POLL_S: Final = 0.5
 _CONNECT_S: Final = 600.0

@@ -54,7 +54,7 @@ class Trials:
         self._turn = trio.Lock()
         self._ended = Wakeup()
 
-    async def remove_leftovers(self, docker: "DockerRuntime") -> None:
+    async def remove_leftovers(self, docker: DockerRuntime) -> None:
         """Run until cancelled: clean up after trials that could not."""
         while True:
             seen = self._ended.count
@@ -65,19 +65,19 @@ class Trials:
                 await trio.sleep(_RETRY_S)
             await self._ended.wait(seen)
 
-    async def _clean_up(self, docker: "DockerRuntime") -> None:
+    async def _clean_up(self, docker: DockerRuntime) -> None:
         await docker.sandbox.remove()
         await trio.to_thread.run_sync(self._files.remove, _ID)
         await self._marker.unlink(missing_ok=True)
 
-    async def run(self, docker: "DockerRuntime", request: RunTrial, pieces: AsyncIterator[bytes]) -> Result:
+    async def run(self, docker: DockerRuntime, request: RunTrial, pieces: AsyncIterator[bytes]) -> Result:
         """Return the outcome. Raises OrcaError if the data or the service is broken."""
         async with self._sandbox(docker, request.service):
             return await self._run(docker, request, pieces)
 
     async def replay(
-        self, docker: "DockerRuntime", replay: Replay, pieces: AsyncIterator[bytes]
-    ) -> AsyncGenerator[bytes, None]:
+        self, docker: DockerRuntime, replay: Replay, pieces: AsyncIterator[bytes]
+    ) -> AsyncGenerator[bytes]:
         """Yield the archive of the recovered volume. It needs a task of its own. Raises OrcaError."""
         async with self._sandbox(docker, replay.volume):
             source, volume = _Splitter(pieces), await docker.sandbox.add_volume()
@@ -90,7 +90,7 @@ class Trials:
                 async for piece in tar:
                     yield piece
 
-    async def _recover(self, docker: "DockerRuntime", replay: Replay, volume: str, source: "_Splitter") -> None:
+    async def _recover(self, docker: DockerRuntime, replay: Replay, volume: str, source: _Splitter) -> None:
         """The container has only the image, so that a worker can run it without the service's secrets."""
         wal, identity = await docker.sandbox.add_volume(), self._context.identity
         async with aclosing(source.take(replay.mark.end - replay.start)) as own, aclosing(wal_tar(replay, own)) as tar:
@@ -110,7 +110,7 @@ class Trials:
         )
         await recover((await docker.sandbox.start(workload, image.id)).exec, replay, _VOLUME, _WAL)
 
-    async def _server_image(self, docker: "DockerRuntime", replay: Replay) -> tuple[RevisionRecord, LocalImage]:
+    async def _server_image(self, docker: DockerRuntime, replay: Replay) -> tuple[RevisionRecord, LocalImage]:
         """Prefer the image that wrote the WAL, because the service may have another major version by now."""
         if (record := self._cluster.replica.state.services.get(ServiceId(replay.mark.service))) is None:
             raise NotFoundError(f"only {replay.mark.service} can replay the WAL, and it was removed")
@@ -121,7 +121,7 @@ class Trials:
         return revision, await _image(docker, revision.spec)
 
     @asynccontextmanager
-    async def _sandbox(self, docker: "DockerRuntime", subject: str) -> AsyncGenerator[None, None]:
+    async def _sandbox(self, docker: DockerRuntime, subject: str) -> AsyncGenerator[None]:
         async with self._turn:
             try:
                 await self._clean_up(docker)
@@ -134,7 +134,7 @@ class Trials:
                     await self._clean_up(docker)
                 self._ended.notify()
 
-    async def _run(self, docker: "DockerRuntime", request: RunTrial, pieces: AsyncIterator[bytes]) -> Result:
+    async def _run(self, docker: DockerRuntime, request: RunTrial, pieces: AsyncIterator[bytes]) -> Result:
         if (record := self._cluster.replica.state.services.get(request.service)) is None:
             raise NotFoundError("the service was removed meanwhile")
         revision = serving_revision(record) or record.current
@@ -202,7 +202,7 @@ class Trials:
         return mounts
 
 
-async def _image(docker: "DockerRuntime", spec: ServiceSpec) -> LocalImage:
+async def _image(docker: DockerRuntime, spec: ServiceSpec) -> LocalImage:
     await docker.fetch_image(spec, lambda _: None)
     name, pin = image_of(spec), pin_of(spec)
     if (image := await (docker.inventory.find(name, pin) if pin.digest else docker.inventory.inspect(name))) is None:
@@ -216,7 +216,7 @@ class _Splitter:
     def __init__(self, pieces: AsyncIterator[bytes]) -> None:
         self._pieces, self._rest = pieces, b""
 
-    async def take(self, size: int) -> AsyncGenerator[bytes, None]:
+    async def take(self, size: int) -> AsyncGenerator[bytes]:
         while size and (piece := self._rest or await anext(self._pieces, b"")):
             piece, self._rest = piece[:size], piece[size:]
             size -= len(piece)

@@ -41,7 +41,7 @@ _EXEC_START_S: Final = 10.0
 class TrialHealth:
     """`volumes` has the mount target of each volume, and what was restored to it."""
 
-    container: "SandboxContainer"
+    container: SandboxContainer
     spec: ServiceSpec
     probes: ProbeSet
     volumes: Mapping[str, tuple[str, TarSummary]]

@@ -158,7 +158,7 @@ async def _show_one(session: Session, name: str, *, is_whole: bool) -> None:
             await show_summary_when_written(reads, one.id, session.console)
 
 
-async def _mark(session: Session, action: str, names: "Sequence[str]", reason: str, ttl_s: float | None) -> None:
+async def _mark(session: Session, action: str, names: Sequence[str], reason: str, ttl_s: float | None) -> None:
     from orca.commands.alert_names import resolve_alerts
     from orca.model.alert import AcknowledgeRequest, AlertState, ResolveRequest
 
@@ -266,10 +266,10 @@ alerts_command.add_command(notify_command)
 alerts_command.add_command(rules_command)
 
 
-def show(reply: "AlertsReply", console: "Console") -> None:
+def show(reply: AlertsReply, console: Console) -> None:
     """Print the alert table, then any gaps in the data behind it."""
     from orca.cli.output.response_tables import clock_text, unreachable_text
-    from orca.cli.output.text_layout import Cell, Column, clean, wrap
+    from orca.cli.output.text_layout import Column, clean, wrap
 
     if not reply.alerts:
         console.line("no alerts", "green")
@@ -293,17 +293,17 @@ def show(reply: "AlertsReply", console: "Console") -> None:
         console.line(unreachable_text(node), "yellow")
 
 
-def _gist(alert: "AlertView") -> str:
+def _gist(alert: AlertView) -> str:
     return alert.facts[0] if alert.impact is None else f"{alert.impact.text} {alert.facts[0]}"
 
 
-async def show_summary_when_written(reads: "NodeReads", alert: str, console: "Console") -> None:
+async def show_summary_when_written(reads: NodeReads, alert: str, console: Console) -> None:
     """Wait for a model's summary of the alert, and print it. Prints nothing without a model."""
     console.out.flush()
     _show_summary((await reads.alert_causes(alert, has_prose=True)).alert, console)
 
 
-def _show_summary(alert: "AlertView", console: "Console") -> None:
+def _show_summary(alert: AlertView, console: Console) -> None:
     """Print what a model has written, with its label."""
     from orca.cli.output.text_layout import clean, wrap
 
@@ -318,7 +318,7 @@ def _show_summary(alert: "AlertView", console: "Console") -> None:
         console.line(clean(f"  The model {prose.model} wrote no summary: {prose.note}"), "dim")
 
 
-def _show_finding(alert: "AlertView", console: "Console") -> None:
+def _show_finding(alert: AlertView, console: Console) -> None:
     from orca.cli.output.text_layout import clean, wrap
 
     if alert.summary is None:
@@ -329,7 +329,7 @@ def _show_finding(alert: "AlertView", console: "Console") -> None:
     _show_summary(alert, console)
 
 
-def _show_causes(causes: "Sequence[PossibleCause]", console: "Console") -> None:
+def _show_causes(causes: Sequence[PossibleCause], console: Console) -> None:
     from orca.cli.output.text_layout import clean
 
     for number, one in enumerate(causes, 1):
@@ -337,7 +337,7 @@ def _show_causes(causes: "Sequence[PossibleCause]", console: "Console") -> None:
         console.line(f"     {clean(one.command)}", "bold")
 
 
-def explain(alert: "AlertView", console: "Console") -> None:
+def explain(alert: AlertView, console: Console) -> None:
     """Print an alert's facts, evidence, possible causes, history and operator actions."""
     from orca.cli.output.response_tables import clock_text
     from orca.cli.output.text_layout import clean
@@ -376,7 +376,7 @@ def explain(alert: "AlertView", console: "Console") -> None:
         console.line(clean(line), "cyan")
 
 
-def _show_manual(alerts: "Sequence[AlertView]", console: "Console") -> None:
+def _show_manual(alerts: Sequence[AlertView], console: Console) -> None:
     """Print each troubleshooting section that covers one of `alerts`."""
     from orca.model.troubleshooting import troubleshooting_link
 
@@ -384,7 +384,7 @@ def _show_manual(alerts: "Sequence[AlertView]", console: "Console") -> None:
         console.line(f"manual: {link}", "dim")
 
 
-def _show_earlier(alert: "AlertView", console: "Console") -> None:
+def _show_earlier(alert: AlertView, console: Console) -> None:
     """Print the change that preceded resolution, and earlier occurrences."""
     from orca.cli.output.response_tables import clock_text
     from orca.cli.output.text_layout import clean
@@ -401,7 +401,7 @@ def _show_earlier(alert: "AlertView", console: "Console") -> None:
         console.line(f"  {other}{clock_text(one.since_ms)} for {lasted}; {change}")
 
 
-def _status_lines(alert: "AlertView") -> list[str]:
+def _status_lines(alert: AlertView) -> list[str]:
     from orca.cli.output.response_tables import clock_text
 
     lines = [f"includes {one}" for one in alert.stands_for]
@@ -421,7 +421,7 @@ def _status_lines(alert: "AlertView") -> list[str]:
 _STYLES: Final = {"error": "red bold", "warning": "yellow", "info": ""}
 
 
-def _state(alert: "AlertView") -> "Cell":
+def _state(alert: AlertView) -> Cell:
     from orca.cli.output.text_layout import Cell
 
     if alert.resolved_at_ms is not None:
@@ -433,7 +433,7 @@ def _state(alert: "AlertView") -> "Cell":
     return Cell(alert.state.value, _STYLES[alert.severity.value])
 
 
-def _show_silences(silences: "Sequence[SilenceView]", now_ms: int, console: "Console") -> None:
+def _show_silences(silences: Sequence[SilenceView], now_ms: int, console: Console) -> None:
     """Print the silence table."""
     from orca.cli.cluster.nodes_and_gossip import format_span
     from orca.cli.output.text_layout import Column, clean
@@ -461,7 +461,7 @@ def _show_silences(silences: "Sequence[SilenceView]", now_ms: int, console: "Con
     console.table(columns, rows)
 
 
-def _silence_filters(silence: "SilenceView") -> str:
+def _silence_filters(silence: SilenceView) -> str:
     from orca.model.ids import display_name
 
     service = None if silence.service is None else display_name(silence.service)

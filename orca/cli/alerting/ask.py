@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 EXIT_UNKNOWN: Final = 3
 _TIMEOUT_S: Final = 180.0
 """Longer than a node waits for its model."""
-CONVERSATION: Final[ContextVar["Conversation | None"]] = ContextVar("conversation", default=None)
+CONVERSATION: Final[ContextVar[Conversation | None]] = ContextVar("conversation", default=None)
 """The questions asked so far, while a shell is running."""
 
 
@@ -52,7 +52,7 @@ async def ask(session: Session, question: str) -> int:
     return EXIT_UNKNOWN if reply.reason or not reply.statements else 0
 
 
-def show_answer(reply: "AnswerReply", console: "Console") -> None:
+def show_answer(reply: AnswerReply, console: Console) -> None:
     """Print each statement with its citation and follow-up command, or a summary in its short form."""
     from orca.cli.alerting.digest import show_digest
     from orca.cli.output.response_tables import unreachable_text
@@ -83,7 +83,7 @@ def show_answer(reply: "AnswerReply", console: "Console") -> None:
         console.line(unreachable_text(gone), "yellow")
 
 
-def _source(citation: "Citation") -> str:
+def _source(citation: Citation) -> str:
     from orca.cli.output.response_tables import clock_text
 
     when = "" if citation.at_ms is None else f", {clock_text(citation.at_ms)}"

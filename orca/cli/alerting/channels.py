@@ -65,7 +65,7 @@ async def _test(session: Session, name: str) -> None:
     session.console.result(reply, f"{name}: test notification delivered")
 
 
-def _request(name: str, address: str, severity: str | None, project: str | None) -> "ChannelRequest":
+def _request(name: str, address: str, severity: str | None, project: str | None) -> ChannelRequest:
     from orca.errors import InvalidRequestError
     from orca.model.event import Severity
     from orca.model.ids import ProjectName
@@ -101,7 +101,7 @@ def read_address(name: str, text: str) -> str:
     return found
 
 
-def show(reply: "ChannelsReply", console: "Console") -> None:
+def show(reply: ChannelsReply, console: Console) -> None:
     """Print the channel table."""
     from orca.cli.output.text_layout import Cell, Column, clean
 

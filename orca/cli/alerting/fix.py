@@ -38,7 +38,7 @@ async def fix(session: Session, name: str, action: str | None, *, is_confirmed: 
     if not is_confirmed:
         await _confirm(console)
 
-    async def change(client: "NodeClient", report: "Report") -> "ChangeOutcome":
+    async def change(client: NodeClient, report: Report) -> ChangeOutcome:
         return await apply_remedy(client, alert.id, chosen, report)
 
     code = await run_change(session, change)
@@ -54,7 +54,7 @@ async def fix(session: Session, name: str, action: str | None, *, is_confirmed: 
     return 1
 
 
-async def _alert(client: "NodeClient", name: str) -> "AlertView":
+async def _alert(client: NodeClient, name: str) -> AlertView:
     """Return the single firing alert that matches `name`."""
     from orca.commands.alert_names import resolve_alerts
     from orca.errors import AmbiguousNameError
@@ -67,7 +67,7 @@ async def _alert(client: "NodeClient", name: str) -> "AlertView":
     return found[0]
 
 
-def _select_remedy(remedies: "Sequence[Remedy]", wanted: str | None) -> "Remedy":
+def _select_remedy(remedies: Sequence[Remedy], wanted: str | None) -> Remedy:
     from orca.errors import InvalidRequestError
 
     if wanted is None:
@@ -79,7 +79,7 @@ def _select_remedy(remedies: "Sequence[Remedy]", wanted: str | None) -> "Remedy"
     return found
 
 
-def _report_no_remedy(alert: "AlertView", reason: str, console: "Console") -> int:
+def _report_no_remedy(alert: AlertView, reason: str, console: Console) -> int:
     """Report that no remedy applies, with the possible causes and the `reason`."""
     console.problem(f"no safe action applies to {alert.id}; possible causes:", "yellow")
     for one in alert.causes:
@@ -89,7 +89,7 @@ def _report_no_remedy(alert: "AlertView", reason: str, console: "Console") -> in
     return 1
 
 
-async def _confirm(console: "Console") -> None:
+async def _confirm(console: Console) -> None:
     """Prompt for confirmation. Raises InvalidRequestError unless the user agrees."""
     import sys
 

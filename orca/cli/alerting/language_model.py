@@ -90,7 +90,7 @@ def _memory_bytes_max(config_file: str | None) -> int:
     return allowed_bytes(read_config(config_file).ai.memory_bytes_max, host_memory_bytes())
 
 
-def _agrees(console: "Console", question: str) -> bool:
+def _agrees(console: Console, question: str) -> bool:
     from orca.cli.confirmation import agrees
 
     return not console.as_json and sys.stdin.isatty() and agrees(console, question)
@@ -133,7 +133,7 @@ def _share(session: Session, names: list[str], is_confirmed: bool) -> None:
     install_model(session.in_context(), path or names, is_confirmed=is_confirmed)
 
 
-def _announce_download(console: "Console", names: list[str], memory_bytes_max: int) -> None:
+def _announce_download(console: Console, names: list[str], memory_bytes_max: int) -> None:
     """State the size first. A host that has no room for a model also learns that before it compiles anything."""
     from orca.weights.download import default_source, describe_download, named_source
 
@@ -142,7 +142,7 @@ def _announce_download(console: "Console", names: list[str], memory_bytes_max: i
         console.note(f"the model is {describe_download(source)}")
 
 
-def _offer_packages(console: "Console", names: list[str], is_confirmed: bool, *, runs_here: bool) -> None:
+def _offer_packages(console: Console, names: list[str], is_confirmed: bool, *, runs_here: bool) -> None:
     """Install what is missing, if the user agrees. Without llama.cpp, a model can still be downloaded."""
     from orca.bundle.parts import is_at_hand
     from orca.errors import NotAvailableError
@@ -161,7 +161,7 @@ def _offer_packages(console: "Console", names: list[str], is_confirmed: bool, *,
         raise NotAvailableError(f"not installed: {' '.join(missing)}", hint=INSTALL)
 
 
-def _get(console: "Console", names: list[str], memory_bytes_max: int) -> None:
+def _get(console: Console, names: list[str], memory_bytes_max: int) -> None:
     from orca.weights.download import default_source, get_model, import_file, import_folder, named_source
     from orca.weights.download_progress import reporting_growth
     from orca.weights.model_paths import models_dir
@@ -186,7 +186,7 @@ def _get(console: "Console", names: list[str], memory_bytes_max: int) -> None:
         get_model(source, folder, memory_bytes_max, on_fallback, test=test)
 
 
-def _test_model(console: "Console", memory_bytes_max: int, file: Path) -> None:
+def _test_model(console: Console, memory_bytes_max: int, file: Path) -> None:
     """Run one short inference as a node would, if llama.cpp is installed. Raises NotAvailableError if it fails."""
     import subprocess
 
@@ -218,7 +218,7 @@ def _test_model(console: "Console", memory_bytes_max: int, file: Path) -> None:
         console.warning(f"the model is installed, but was not tested: {report.problem}")
 
 
-def _list(console: "Console", memory_bytes_max: int) -> None:
+def _list(console: Console, memory_bytes_max: int) -> None:
     """Print the model table, with the active model first."""
     from orca.cli.output.text_layout import Column, clean
     from orca.model.units import format_bytes

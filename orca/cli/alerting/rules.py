@@ -39,7 +39,7 @@ async def _rm(session: Session, name: str) -> None:
         session.console.result(await client.about_alerts.remove_own_rule(name), f"removed rule {name}")
 
 
-def _read(path: str) -> "tuple[OwnRule, ...]":
+def _read(path: str) -> tuple[OwnRule, ...]:
     """Load rules from a file, or from stdin for `-`."""
     import sys
     from pathlib import Path
@@ -60,7 +60,7 @@ def _read(path: str) -> "tuple[OwnRule, ...]":
     return load_alert_rules(decode_text(content, name), name)
 
 
-def _show(reply: "OwnRulesReply", console: "Console") -> None:
+def _show(reply: OwnRulesReply, console: Console) -> None:
     """Print the rule table."""
     from orca.cli.output.text_layout import Column, clean
     from orca.model.custom_alert_rule import format_metric

@@ -114,7 +114,7 @@ def complete_secret(ctx: click.Context, _: click.Parameter, incomplete: str) -> 
     return sorted(name for name in names if name.startswith(incomplete) and name not in given)
 
 
-def _reads(ctx: click.Context) -> "NodeReads":
+def _reads(ctx: click.Context) -> NodeReads:
     from orca.cli.output.console import Console
     from orca.cli.parser_and_dispatch import Session
 

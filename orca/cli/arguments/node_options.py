@@ -64,14 +64,14 @@ def node_arguments(values: dict[str, Any]) -> tuple[str, ...]:
     return tuple(arguments)
 
 
-def parse_node_arguments(arguments: "Sequence[str]") -> dict[str, Any]:
+def parse_node_arguments(arguments: Sequence[str]) -> dict[str, Any]:
     """Return the values of the node options in `arguments`, ignoring all others. Raises click.UsageError."""
     settings = {"ignore_unknown_options": True, "allow_extra_args": True}
     command = click.Command("orca up", params=list(NODE_OPTIONS), context_settings=settings)
     return dict(run_without_loop(command.make_context("orca up", list(arguments))).params)
 
 
-def read_config(config_file: str | None) -> "NodeConfig":
+def read_config(config_file: str | None) -> NodeConfig:
     """Load `config_file`, or return the defaults. Raises InvalidConfigError."""
     from orca.config import NodeConfig, decode_config
     from orca.errors import InvalidConfigError
@@ -85,7 +85,7 @@ def read_config(config_file: str | None) -> "NodeConfig":
     return decode_config(text, filename=config_file)
 
 
-def node_config(config_file: str | None, values: dict[str, Any]) -> "NodeConfig":
+def node_config(config_file: str | None, values: dict[str, Any]) -> NodeConfig:
     """Load `config_file` and apply command-line overrides.
 
     Raises InvalidConfigError for the file and InvalidRequestError for the options.
@@ -93,7 +93,7 @@ def node_config(config_file: str | None, values: dict[str, Any]) -> "NodeConfig"
     return apply_node_options(read_config(config_file), values)
 
 
-def apply_node_options(config: "NodeConfig", values: dict[str, Any]) -> "NodeConfig":
+def apply_node_options(config: NodeConfig, values: dict[str, Any]) -> NodeConfig:
     """Return `config` with the command-line overrides. Raises InvalidRequestError."""
     import msgspec
 
@@ -123,7 +123,7 @@ def apply_node_options(config: "NodeConfig", values: dict[str, Any]) -> "NodeCon
         raise InvalidRequestError(str(error)) from error
 
 
-def _witness_setting(config: "NodeConfig", values: dict[str, Any]) -> bool | None:
+def _witness_setting(config: NodeConfig, values: dict[str, Any]) -> bool | None:
     """Return the role that the flags choose, or else that of `config`. Raises InvalidRequestError."""
     from orca.errors import InvalidRequestError
 
@@ -134,7 +134,7 @@ def _witness_setting(config: "NodeConfig", values: dict[str, Any]) -> bool | Non
     return False if values.get("is_full") else config.witness
 
 
-def _gossip_section(section: "GossipSection", values: dict[str, Any]) -> "GossipSection":
+def _gossip_section(section: GossipSection, values: dict[str, Any]) -> GossipSection:
     """Apply command-line overrides to `section`. Raises InvalidRequestError or ValueError."""
     import msgspec
 

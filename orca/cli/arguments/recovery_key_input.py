@@ -8,7 +8,7 @@ if TYPE_CHECKING:
 KEY_ENV: Final = "ORCA_RECOVERY_KEY"
 
 
-def read_recovery_key(console: "Console", key_file: str | None) -> str:
+def read_recovery_key(console: Console, key_file: str | None) -> str:
     """Read the key from `key_file`, $ORCA_RECOVERY_KEY or a prompt. Raises InvalidRequestError."""
     import sys
     from getpass import getpass

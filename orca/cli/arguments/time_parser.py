@@ -43,7 +43,7 @@ def parse_time_ms(text: str, now_s: float) -> int:
     try:
         moment = _calendar_time(words, now_s)
         instants = {moment.replace(fold=fold).timestamp() for fold in (0, 1)}
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise ValueError(f"{text[:60]!r} is not a duration or a time; use a form such as {_EXAMPLES}") from None
 
     # A day has exactly one start, even where the clocks change at midnight.

@@ -19,7 +19,7 @@ context_command = CommandGroup(
 )
 
 
-def _store(session: Session) -> "ContextStore":
+def _store(session: Session) -> ContextStore:
     from orca.client.contexts import ContextStore
 
     return ContextStore(session.console.environ)
@@ -31,7 +31,7 @@ def _in_use(session: Session) -> str:
     return select_context(session.console.environ, session.context or None, None)[0]
 
 
-def _view(session: Session, saved: "Contexts", name: str, in_use: str) -> dict[str, Any]:
+def _view(session: Session, saved: Contexts, name: str, in_use: str) -> dict[str, Any]:
     from orca.client import discover_node
     from orca.client.contexts import SavedContext
 
@@ -139,7 +139,7 @@ def _add(session: Session, name: str, given: tuple[str, ...], is_forced: bool) -
     addresses = list(dict.fromkeys(_with_port(session, text, credentials.ca_file) for text in typed))
     nodes = tuple(SavedNode(address=one) for one in addresses) if len(addresses) > 1 else ()
 
-    def add(saved: "Contexts") -> None:
+    def add(saved: Contexts) -> None:
         if name in saved.contexts and not is_forced:
             raise ConflictError(f"context {name} already exists", hint="use --force to replace it")
         ca_file = credentials.ca_file and store.keep_ca(credentials.ca_file)
@@ -169,7 +169,7 @@ def _with_port(session: Session, text: str, ca_file: str) -> str:
 def _use(session: Session, name: str) -> None:
     """Make a context current; `default` is the local node."""
 
-    def use(saved: "Contexts") -> None:
+    def use(saved: Contexts) -> None:
         saved.find(name)
         saved.current = name
 
@@ -192,7 +192,7 @@ def _rm(session: Session, names: tuple[str, ...], is_forced: bool) -> None:
     from orca.client.contexts import DEFAULT_CONTEXT
     from orca.errors import ConflictError, InvalidRequestError
 
-    def remove(saved: "Contexts") -> None:
+    def remove(saved: Contexts) -> None:
         for name in dict.fromkeys(names):
             if saved.find(name) is None:
                 raise InvalidRequestError(f"the context {name} is built in and cannot be removed")

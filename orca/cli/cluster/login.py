@@ -107,7 +107,7 @@ async def whoami_command(session: Session) -> None:
     console.line(clean(f"{reply.actor}, {reply.role.value} of {', '.join(reply.projects) or 'all projects'}{where}"))
 
 
-def _saved_context(session: Session) -> "SavedContext":
+def _saved_context(session: Session) -> SavedContext:
     from orca.errors import InvalidRequestError
 
     if session.failover is None:
@@ -119,13 +119,13 @@ def _saved_context(session: Session) -> "SavedContext":
     return session.failover.saved
 
 
-def _save_token(session: Session, expected: "SavedContext", token: str) -> None:
+def _save_token(session: Session, expected: SavedContext, token: str) -> None:
     from msgspec.structs import replace
 
     from orca.client.contexts import ContextStore
     from orca.errors import ConflictError
 
-    def edit(contexts: "Contexts") -> None:
+    def edit(contexts: Contexts) -> None:
         found = contexts.find(session.context)
         # Signing in can take minutes. Meanwhile the name may have been given to another cluster or token.
         if found is None or (found.node, found.token) != (expected.node, expected.token):
@@ -135,7 +135,7 @@ def _save_token(session: Session, expected: "SavedContext", token: str) -> None:
     ContextStore(session.console.environ).change(edit)
 
 
-async def _begin(saved: "SavedContext", ca_file: str) -> "tuple[NodeAddress, AuthorizationReply]":
+async def _begin(saved: SavedContext, ca_file: str) -> tuple[NodeAddress, AuthorizationReply]:
     """Begin on the first node that can. The context's own search for a node needs a valid token."""
     from orca.client import Credentials, open_client, parse_address
     from orca.errors import NodeUnreachableError, NotAvailableError, OrcaError, PeerProtocolError
@@ -159,8 +159,8 @@ async def _begin(saved: "SavedContext", ca_file: str) -> "tuple[NodeAddress, Aut
 
 
 async def _finish(
-    console: "Console", client: "NodeClient", authorization: "AuthorizationReply", *, opens: bool
-) -> "SignInReply":
+    console: Console, client: NodeClient, authorization: AuthorizationReply, *, opens: bool
+) -> SignInReply:
     """Send the user to the provider, and exchange the code with which they return."""
     from orca.cli.browser import open_in_browser
     from orca.cli.output.text_layout import clean
@@ -191,7 +191,7 @@ async def _finish(
         return await client.about_sso.finish(request)
 
 
-async def _read_pasted_address(console: "Console", receiver: "RedirectReceiver") -> None:
+async def _read_pasted_address(console: Console, receiver: RedirectReceiver) -> None:
     """Offer each line of input to `receiver`. This uses no thread, which would go on to take the shell's next line."""
     import trio
 

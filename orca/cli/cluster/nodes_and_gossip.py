@@ -116,7 +116,7 @@ async def _rm(session: Session, name: str, is_forced: bool, is_confirmed: bool) 
         _show(await client.remove_node(name, force=is_forced), session.console, _removal)
 
 
-async def list_volumes_at_stake(client: "NodeClient", node: str, console: "Console") -> None:
+async def list_volumes_at_stake(client: NodeClient, node: str, console: Console) -> None:
     """Print the volumes that would be lost by removing `node`."""
     from orca.cli.output.text_layout import clean
     from orca.errors import NotFoundError
@@ -133,7 +133,7 @@ async def list_volumes_at_stake(client: "NodeClient", node: str, console: "Conso
         console.note(f"  {clean(line)}")
 
 
-async def warn_of_stopped_writes(client: "NodeClient", node: str, console: "Console") -> None:
+async def warn_of_stopped_writes(client: NodeClient, node: str, console: Console) -> None:
     """Print the services that would accept no writes without `node`, and how to avoid that."""
     from orca.cli.output.text_layout import clean
     from orca.errors import OrcaError
@@ -149,7 +149,7 @@ async def warn_of_stopped_writes(client: "NodeClient", node: str, console: "Cons
             )
 
 
-def _removal(removal: "NodeRemoval", console: "Console") -> None:
+def _removal(removal: NodeRemoval, console: Console) -> None:
     from orca.cli.output.text_layout import clean
 
     console.line(f"removed {clean(removal.name)} ({removal.node}) from the cluster", "green")
@@ -157,7 +157,7 @@ def _removal(removal: "NodeRemoval", console: "Console") -> None:
         console.line(f"  {note}", "dim")
 
 
-def show_nodes(reply: "NodesReply", console: "Console") -> None:
+def show_nodes(reply: NodesReply, console: Console) -> None:
     """Print the member table."""
     from orca.cli.output.text_layout import Cell, Column, clean
 
@@ -194,7 +194,7 @@ def show_nodes(reply: "NodesReply", console: "Console") -> None:
         )
 
 
-def _state_text(member: "MemberView") -> str:
+def _state_text(member: MemberView) -> str:
     if member.is_witness:
         return f"{member.state.value}, witness"
     if member.availability is None or member.availability.value == "active":
@@ -283,7 +283,7 @@ async def _send(session: Session, name: str, payload: str) -> None:
         await client.send_event(UserEventRequest(name=name, payload=payload))
 
 
-def _show(reply: Any, console: "Console", draw: Any) -> None:
+def _show(reply: Any, console: Console, draw: Any) -> None:
     if console.as_json:
         console.data(reply)
     else:
@@ -296,7 +296,7 @@ def _read_key(path: str | None) -> str:
     return "" if path is None else read_text_file(path).strip()
 
 
-def _status(reply: "GossipReply", console: "Console") -> None:
+def _status(reply: GossipReply, console: Console) -> None:
     console.line(f"{reply.address}, profile {reply.profile}, {'encrypted' if reply.is_encrypted else 'not encrypted'}")
     if reply.agent:
         console.line(f"membership is delegated to the Serf agent at {reply.agent}")
@@ -315,7 +315,7 @@ def _status(reply: "GossipReply", console: "Console") -> None:
             console.line("  none", "dim")
 
 
-def _keys(reply: "KeysReply", console: "Console") -> None:
+def _keys(reply: KeysReply, console: Console) -> None:
     from orca.cli.output.text_layout import Column
 
     for report in reply.reports:
@@ -328,12 +328,12 @@ def _keys(reply: "KeysReply", console: "Console") -> None:
         _print_failures(report, console)
 
 
-def _key(reply: "GossipKeyReply", console: "Console") -> None:
+def _key(reply: GossipKeyReply, console: Console) -> None:
     """Print only the key, for `serf agent -encrypt="$(orca gossip keys show)"`."""
     console.line(reply.key)
 
 
-def _rotation(reply: "KeysReply", console: "Console") -> None:
+def _rotation(reply: KeysReply, console: Console) -> None:
     for report in reply.reports:
         attempt = f", attempt {report.attempt}" if report.attempt > 1 else ""
         console.line(f"{report.operation.replace('_', ' ')}: {report.answered} of {report.expected} members{attempt}")
@@ -346,7 +346,7 @@ def _rotation(reply: "KeysReply", console: "Console") -> None:
         console.problem(f"stopped: {reply.reason}", "red bold")
 
 
-def _print_failures(report: Any, console: "Console") -> None:
+def _print_failures(report: Any, console: Console) -> None:
     for node, why in report.failures.items():
         console.line(f"  {node}: {why}", "red")
     if report.silent:

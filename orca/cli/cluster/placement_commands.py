@@ -55,7 +55,7 @@ async def why_command(session: Session, target: str) -> None:
     diagnoses(degraded_of([found.service]), session.console)
 
 
-def when_text(schedule: "ScheduleSpec") -> str:
+def when_text(schedule: ScheduleSpec) -> str:
     """Describe when a scheduled service runs."""
     from orca.cli.output.text_layout import clean
 
@@ -64,7 +64,7 @@ def when_text(schedule: "ScheduleSpec") -> str:
     return f"runs {' and '.join((*moments, *events))}"
 
 
-def show_why(reply: "WhyReply", console: "Console") -> None:
+def show_why(reply: WhyReply, console: Console) -> None:
     """Print the node table, then the replica table."""
     from orca.cli.output.text_layout import Cell, Column, clean
     from orca.model.ids import display_name
@@ -128,7 +128,7 @@ async def label_command(session: Session, name: str, labels: tuple[str, ...]) ->
         _show_labels(reply.labels, session.console)
 
 
-def _show_labels(labels: "Mapping[str, str]", console: "Console") -> None:
+def _show_labels(labels: Mapping[str, str], console: Console) -> None:
     from orca.cli.output.text_layout import clean
 
     for key, value in sorted(labels.items()):
@@ -246,7 +246,7 @@ async def drain_command(
     return 1 if (reply.left or reply.volumes_left) and not is_detached else 0
 
 
-async def _warn_of_unreplicated_data(client: "NodeClient", name: str, console: "Console") -> None:
+async def _warn_of_unreplicated_data(client: NodeClient, name: str, console: Console) -> None:
     from orca.cli.output.failover import stray_data_warnings
     from orca.cli.output.postgres import unreplicated_warnings
     from orca.errors import NotFoundError
@@ -262,7 +262,7 @@ async def _warn_of_unreplicated_data(client: "NodeClient", name: str, console: "
         console.warning(warning)
 
 
-def _progress(reply: "NodeCareReply", console: "Console", told: tuple[str, ...]) -> tuple[str, ...]:
+def _progress(reply: NodeCareReply, console: Console, told: tuple[str, ...]) -> tuple[str, ...]:
     """Print the remaining replicas whenever they change."""
     lines = _left(reply)
     if lines != told:
@@ -272,7 +272,7 @@ def _progress(reply: "NodeCareReply", console: "Console", told: tuple[str, ...])
     return lines
 
 
-def _left(reply: "NodeCareReply") -> tuple[str, ...]:
+def _left(reply: NodeCareReply) -> tuple[str, ...]:
     from orca.cli.output.text_layout import clean
     from orca.model.ids import display_name
 
@@ -282,7 +282,7 @@ def _left(reply: "NodeCareReply") -> tuple[str, ...]:
     )
 
 
-def _print_result(reply: "NodeCareReply", console: "Console", line: str) -> None:
+def _print_result(reply: NodeCareReply, console: Console, line: str) -> None:
     if console.as_json:
         console.data(reply)
         return

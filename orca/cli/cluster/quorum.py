@@ -24,7 +24,7 @@ async def _status(session: Session) -> int:
     return _report(await session.reads().quorum(is_from_leader=True), session.console)
 
 
-def _report(reply: "QuorumReply", console: "Console") -> int:
+def _report(reply: QuorumReply, console: Console) -> int:
     if console.as_json:
         console.data(reply)
     else:
@@ -67,7 +67,7 @@ async def _recover(session: Session, is_confirmed: bool, is_forced: bool) -> int
         return _report(await client.recover_quorum(force=is_forced), session.console)
 
 
-def show_quorum(reply: "QuorumReply", console: "Console") -> None:
+def show_quorum(reply: QuorumReply, console: Console) -> None:
     """Print the member table, voters first, and the state of the Raft group."""
     from orca.cli.output.text_layout import Cell, Column, clean
 
@@ -108,7 +108,7 @@ def show_quorum(reply: "QuorumReply", console: "Console") -> None:
         console.line("this node currently knows of no leader", "yellow")
 
 
-def _state_cell(member: "QuorumMember") -> Any:
+def _state_cell(member: QuorumMember) -> Any:
     from orca.cli.output.text_layout import Cell
 
     if member.state is None:

@@ -193,13 +193,13 @@ async def _off(session: Session, **flags: bool) -> None:
 
 async def _change(
     session: Session,
-    send: "Callable[..., Awaitable[SsoReply]]",
+    send: Callable[..., Awaitable[SsoReply]],
     text: str,
     question: str = "",
     *,
     is_dry_run: bool,
     is_confirmed: bool,
-) -> "SsoReply":
+) -> SsoReply:
     """Make a change with `send`, a method of `SsoCalls`. Print `text` or else the new settings, and whose access ends.
 
     In a terminal, `question` is asked first. Without one, only a change that ends someone's access needs consent.

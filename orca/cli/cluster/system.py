@@ -75,13 +75,13 @@ def _uninstall_unit(session: Session, is_forced: bool, **selection: Any) -> int:
     return _uninstall(session.console, systemd, _only(units), is_forced=is_forced)
 
 
-def _data_dir(console: "Console", unit_name: str | None, given: str | None) -> str | None:
+def _data_dir(console: Console, unit_name: str | None, given: str | None) -> str | None:
     return given or (None if unit_name else console.environ.get("ORCA_DATA_DIR") or None)
 
 
 def _find_units(
-    console: "Console", *, unit_name: str | None, is_user: bool, data_dir: str | None
-) -> "tuple[Systemd, list[InstalledUnit]]":
+    console: Console, *, unit_name: str | None, is_user: bool, data_dir: str | None
+) -> tuple[Systemd, list[InstalledUnit]]:
     """Return the selected units. Raises NotFoundError if there is none."""
     from orca.cli.systemd.installed_units import installed_units
     from orca.cli.systemd.systemctl import Systemd
@@ -100,7 +100,7 @@ def _find_units(
     return systemd, units
 
 
-def _only(units: "list[InstalledUnit]") -> "InstalledUnit":
+def _only(units: list[InstalledUnit]) -> InstalledUnit:
     from orca.errors import AmbiguousNameError
 
     if len(units) > 1:
@@ -110,8 +110,8 @@ def _only(units: "list[InstalledUnit]") -> "InstalledUnit":
 
 
 def _install(
-    console: "Console",
-    systemd: "Systemd",
+    console: Console,
+    systemd: Systemd,
     values: dict[str, Any],
     unit_name: str | None,
     *,
@@ -140,7 +140,7 @@ def _install(
     return 0
 
 
-def _status(console: "Console", systemd: "Systemd", units: "list[InstalledUnit]") -> int:
+def _status(console: Console, systemd: Systemd, units: list[InstalledUnit]) -> int:
     from orca.cli.systemd.unit_status import read_status, status_lines
     from orca.errors import NotAvailableError
 
@@ -152,7 +152,7 @@ def _status(console: "Console", systemd: "Systemd", units: "list[InstalledUnit]"
     return 0 if all(status.node is not None for status in statuses) else NotAvailableError.exit_code
 
 
-def _uninstall(console: "Console", systemd: "Systemd", unit: "InstalledUnit", *, is_forced: bool) -> int:
+def _uninstall(console: Console, systemd: Systemd, unit: InstalledUnit, *, is_forced: bool) -> int:
     from orca.cli.systemd.uninstall import check_data_is_in_place, describe_remains, uninstall_node
 
     if not is_forced:

@@ -142,14 +142,14 @@ def _request(options: dict[str, Any]) -> Any:
     return CreateTokenRequest(**fields)
 
 
-def _show(reply: Any, console: "Console", draw: Any) -> None:
+def _show(reply: Any, console: Console, draw: Any) -> None:
     if console.as_json:
         console.data(reply)
     else:
         draw(reply, console)
 
 
-def _created(reply: "TokenReply", console: "Console") -> None:
+def _created(reply: TokenReply, console: Console) -> None:
     console.line(reply.token)
     if console.is_quiet:
         return
@@ -161,7 +161,7 @@ def _created(reply: "TokenReply", console: "Console") -> None:
     console.line(f"  orca join {reply.peer}", "dim")
 
 
-def _tokens(reply: "TokensReply", console: "Console") -> None:
+def _tokens(reply: TokensReply, console: Console) -> None:
     from orca.cli.output.text_layout import Cell, Column, clean
 
     columns = (
@@ -263,7 +263,7 @@ async def _rotate_ca(session: Session, of_ingress: bool, pem: bool) -> None:
         _print_ca(session, await client.rotate_authority(of_ingress=of_ingress), of_ingress=of_ingress, pem=pem)
 
 
-def _print_ca(session: Session, reply: "AuthoritiesReply", *, of_ingress: bool, pem: bool) -> None:
+def _print_ca(session: Session, reply: AuthoritiesReply, *, of_ingress: bool, pem: bool) -> None:
     from orca.errors import NotAvailableError
 
     if pem and not of_ingress and not session.console.as_json:
@@ -282,7 +282,7 @@ def _print_ca(session: Session, reply: "AuthoritiesReply", *, of_ingress: bool, 
         session.console.line(reply.ingress.rstrip("\n"))
 
 
-def _authorities(reply: "AuthoritiesReply", console: "Console") -> None:
+def _authorities(reply: AuthoritiesReply, console: Console) -> None:
     from orca.cli.output.text_layout import Column, clean
 
     columns = (

@@ -247,7 +247,7 @@ async def _save_volume(session: Session, volume: str, name: str = "", *, flags: 
 
     project, volume = _split(volume)
 
-    def warn(omissions: "Sequence[str]") -> None:
+    def warn(omissions: Sequence[str]) -> None:
         for omission in omissions:
             session.console.note(clean(f"not in the backup: {omission}"))
 
@@ -264,7 +264,7 @@ async def _save_volume(session: Session, volume: str, name: str = "", *, flags: 
     )
 
 
-def _split(volume: str) -> "tuple[ProjectName, str]":
+def _split(volume: str) -> tuple[ProjectName, str]:
     from orca.model.ids import DEFAULT_PROJECT, ProjectName
 
     project, slash, name = volume.rpartition("/")
@@ -276,7 +276,7 @@ async def _write(
     name: str,
     subject: str,
     timeout_s: float,
-    make: "Callable[[NodeClient], AbstractAsyncContextManager[AsyncIterator[bytes]]]",
+    make: Callable[[NodeClient], AbstractAsyncContextManager[AsyncIterator[bytes]]],
 ) -> None:
     """Write the stream from `make` to the new file `name`. An empty `name` is derived from `subject`."""
     from datetime import UTC, datetime
@@ -324,12 +324,12 @@ async def _restore_volume(session: Session, file: str, volume: str = "", *, flag
     about = await trio.to_thread.run_sync(read_volume, Path(file), key)
     project, name = _split(volume or about.volume)
 
-    async def read() -> "AsyncGenerator[bytes, None]":
+    async def read() -> AsyncGenerator[bytes]:
         with closing(packed_files(Path(file), key)) as found:
             while piece := await trio.to_thread.run_sync(next, found, b""):
                 yield piece
 
-    async def restore(create: str | None) -> "VolumeRestored":
+    async def restore(create: str | None) -> VolumeRestored:
         async with (
             session.client(timeout_s=TRANSFER_TIMEOUT_S) as client,
             aclosing(read()) as pieces,
@@ -351,7 +351,7 @@ async def _restore_volume(session: Session, file: str, volume: str = "", *, flag
         print_omissions(console, reply.volume, about.omissions)
 
 
-async def _write_out(pieces: "AsyncIterator[bytes]") -> None:
+async def _write_out(pieces: AsyncIterator[bytes]) -> None:
     import sys
 
     import trio
@@ -360,7 +360,7 @@ async def _write_out(pieces: "AsyncIterator[bytes]") -> None:
         await trio.to_thread.run_sync(sys.stdout.buffer.write, piece)
 
 
-async def _inspect(console: "Console", name: str, key_file: str | None) -> None:
+async def _inspect(console: Console, name: str, key_file: str | None) -> None:
     from pathlib import Path
 
     import trio
@@ -379,7 +379,7 @@ async def _inspect(console: "Console", name: str, key_file: str | None) -> None:
         _show(backup.about, console)
 
 
-def _show_volume(about: "VolumeContents", console: "Console") -> None:
+def _show_volume(about: VolumeContents, console: Console) -> None:
     from datetime import UTC, datetime
 
     from orca.cli.data.backup_repository_output import print_omissions
@@ -397,7 +397,7 @@ def _show_volume(about: "VolumeContents", console: "Console") -> None:
     print_omissions(console, about.volume, about.omissions)
 
 
-def _show(about: "BackupContents", console: "Console") -> None:
+def _show(about: BackupContents, console: Console) -> None:
     """Print a cluster backup's origin, services, secrets and nodes."""
     from datetime import UTC, datetime
 

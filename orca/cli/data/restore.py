@@ -117,13 +117,13 @@ async def restore_command(  # noqa: PLR0913 - one for each option
 
 async def _begin(
     session: Session,
-    client: "NodeClient",
-    project: "ProjectName",
-    request: "RestoreRequest",
+    client: NodeClient,
+    project: ProjectName,
+    request: RestoreRequest,
     *,
     is_dry_run: bool,
     is_sure: bool,
-) -> "RestoreStatus | None":
+) -> RestoreStatus | None:
     from msgspec.structs import replace
 
     from orca.cli.output.plan_text import show_plan_text
@@ -155,9 +155,9 @@ async def _confirm(session: Session, effect: str, *, is_sure: bool) -> None:
 
 async def _follow(
     session: Session,
-    client: "NodeClient",
-    project: "ProjectName",
-    status: "RestoreStatus",
+    client: NodeClient,
+    project: ProjectName,
+    status: RestoreStatus,
     volume: str,
     *,
     is_detached: bool,
@@ -186,7 +186,7 @@ async def _follow(
     return 0
 
 
-async def _cancel(session: Session, client: "NodeClient", project: "ProjectName", gives_up: bool) -> int:
+async def _cancel(session: Session, client: NodeClient, project: ProjectName, gives_up: bool) -> int:
     from orca.cli.data.restore_output import failure_of, show_phase, show_status
     from orca.client.restores import RestoreClient
     from orca.commands.restore_waiter import wait_for_restore
@@ -200,7 +200,7 @@ async def _cancel(session: Session, client: "NodeClient", project: "ProjectName"
     return 0
 
 
-async def _forget(session: Session, client: "NodeClient", project: "ProjectName", is_sure: bool) -> int:
+async def _forget(session: Session, client: NodeClient, project: ProjectName, is_sure: bool) -> int:
     from orca.client.restores import RestoreClient
 
     await _confirm(session, f"gives up the data that restores of {project} have replaced", is_sure=is_sure)

@@ -70,7 +70,7 @@ async def switchover_command(
             await _switch_database(session, client, found, request, timeout_s or SWITCHOVER_S)
 
 
-async def _confirm_loss(session: Session, view: "FailoverView", *, is_sure: bool) -> None:
+async def _confirm_loss(session: Session, view: FailoverView, *, is_sure: bool) -> None:
     from orca.cli.confirmation import can_ask, confirm_in_thread
     from orca.errors import ConflictError, InvalidRequestError
     from orca.project_texts import switchover_text
@@ -86,7 +86,7 @@ async def _confirm_loss(session: Session, view: "FailoverView", *, is_sure: bool
 
 
 async def _switch_project(
-    session: Session, client: "NodeClient", found: "FailoverView", request: "SwitchoverRequest", timeout_s: float
+    session: Session, client: NodeClient, found: FailoverView, request: SwitchoverRequest, timeout_s: float
 ) -> None:
     from orca.cli.output.text_layout import clean
     from orca.commands.switch_project import wait_for_switchover
@@ -108,7 +108,7 @@ async def _switch_project(
 
 
 async def _switch_database(
-    session: Session, client: "NodeClient", found: "ServiceView", request: "SwitchoverRequest", timeout_s: float
+    session: Session, client: NodeClient, found: ServiceView, request: SwitchoverRequest, timeout_s: float
 ) -> None:
     import trio
 

@@ -26,7 +26,7 @@ HEALTH_TIMEOUT_S: Final = 300.0
 class _Timeout(Duration):
     """An empty value, as from an unset shell variable, selects the default."""
 
-    def convert(self, value: Any, param: "click.Parameter | None", ctx: "click.Context | None") -> Any:
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         return None if value == "" else super().convert(value, param, ctx)
 
 
@@ -168,7 +168,7 @@ def _check_options(values: dict[str, Any], *, alone: str = "") -> None:
 async def _change(
     session: Session,
     name: str,
-    change: "Callable[[NodeClient, Console, VolumeView, dict[str, Any]], Awaitable[int]]",
+    change: Callable[[NodeClient, Console, VolumeView, dict[str, Any]], Awaitable[int]],
     values: dict[str, Any],
 ) -> int:
     from orca.commands.volumes import find_volume
@@ -179,7 +179,7 @@ async def _change(
         return await change(client, session.console, await find_volume(client, name), values)
 
 
-def _report(console: "Console", reply: "VolumeChangeReply", volume: "VolumeView | None", *lines: str) -> int:
+def _report(console: Console, reply: VolumeChangeReply, volume: VolumeView | None, *lines: str) -> int:
     """Print a result, with what is left to clean up."""
     import msgspec
 
@@ -199,7 +199,7 @@ def _report(console: "Console", reply: "VolumeChangeReply", volume: "VolumeView 
 
 
 async def _confirm_removal(
-    client: "NodeClient", console: "Console", volumes: "list[VolumeView]", *, is_set_aside: bool, source: str | None
+    client: NodeClient, console: Console, volumes: list[VolumeView], *, is_set_aside: bool, source: str | None
 ) -> None:
     """Prompt if a user is there to respond. Raises InvalidRequestError unless they agree."""
     from contextlib import suppress
@@ -224,7 +224,7 @@ async def _confirm_removal(
         raise InvalidRequestError("aborted; nothing was removed")
 
 
-async def _remove(client: "NodeClient", console: "Console", volume: "VolumeView", values: dict[str, Any]) -> int:
+async def _remove(client: NodeClient, console: Console, volume: VolumeView, values: dict[str, Any]) -> int:
     from orca.cli.output.volumes import leftover_lines
     from orca.commands.volumes import is_cleaned_up, wait_for_volume
     from orca.errors import OrcaError
@@ -243,7 +243,7 @@ async def _remove(client: "NodeClient", console: "Console", volume: "VolumeView"
     return _report(console, reply, left, f"{what} volume {volume.id}")
 
 
-async def _move(client: "NodeClient", console: "Console", volume: "VolumeView", values: dict[str, Any]) -> int:
+async def _move(client: NodeClient, console: Console, volume: VolumeView, values: dict[str, Any]) -> int:
     from orca.model.volume_view import MoveRequest, VolumeRequest
 
     calls = client.about_volumes
@@ -254,7 +254,7 @@ async def _move(client: "NodeClient", console: "Console", volume: "VolumeView", 
     return await _follow(client, console, reply, values)
 
 
-async def _promote(client: "NodeClient", console: "Console", volume: "VolumeView", values: dict[str, Any]) -> int:
+async def _promote(client: NodeClient, console: Console, volume: VolumeView, values: dict[str, Any]) -> int:
     from orca.model.volume_view import VolumeRequest
 
     request = VolumeRequest(source=values["from"])
@@ -263,7 +263,7 @@ async def _promote(client: "NodeClient", console: "Console", volume: "VolumeView
     )
 
 
-async def _follow(client: "NodeClient", console: "Console", reply: "VolumeChangeReply", values: dict[str, Any]) -> int:
+async def _follow(client: NodeClient, console: Console, reply: VolumeChangeReply, values: dict[str, Any]) -> int:
     """Wait for a move or a promotion, showing its progress."""
     from orca.cli.output.text_layout import clean
     from orca.cli.output.volumes import outcome_lines, progress_text
@@ -273,7 +273,7 @@ async def _follow(client: "NodeClient", console: "Console", reply: "VolumeChange
 
     shown = [""]
 
-    def show(move: "VolumeMoveView") -> None:
+    def show(move: VolumeMoveView) -> None:
         if (text := clean(progress_text(move))) != shown[0]:
             shown[0] = text
             if console.is_live:
@@ -303,7 +303,7 @@ async def _follow(client: "NodeClient", console: "Console", reply: "VolumeChange
     )
 
 
-async def _standby(client: "NodeClient", console: "Console", volume: "VolumeView", values: dict[str, Any]) -> int:
+async def _standby(client: NodeClient, console: Console, volume: VolumeView, values: dict[str, Any]) -> int:
     from orca.cli.output.volumes import time_text
     from orca.commands.volumes import CLEANUP_S, is_cleaned_up, wait_for_volume
     from orca.errors import OrcaError

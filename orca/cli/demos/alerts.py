@@ -86,7 +86,7 @@ class AlertsDemo(Demo):
         if self.console.as_json:
             self.console.data({"alerts": alerts})
 
-    async def _break(self, client: "NodeClient", what: str, name: str, directory: Path) -> "AlertView":
+    async def _break(self, client: NodeClient, what: str, name: str, directory: Path) -> AlertView:
         """Deploy a failing service and show its alert."""
         from orca.cli.alerting.alerts import explain, show_summary_when_written
 
@@ -127,7 +127,7 @@ class AlertsDemo(Demo):
             await (directory / file).chmod(0o755)
         return Path(directory)
 
-    async def _wait_for_alert(self, client: "NodeClient", what: str, name: str, directory: Path) -> "AlertView":
+    async def _wait_for_alert(self, client: NodeClient, what: str, name: str, directory: Path) -> AlertView:
         """Start a deploy that will fail, and poll until an alert reports repeated failures."""
         import trio
 
@@ -145,7 +145,7 @@ class AlertsDemo(Demo):
                     await trio.sleep(_POLL_S)
         raise NotAvailableError(f"no alert fired within {ALERT_S_MAX:g} s")
 
-    async def _deploy_expecting_failure(self, client: "NodeClient", what: str, directory: Path) -> None:
+    async def _deploy_expecting_failure(self, client: NodeClient, what: str, directory: Path) -> None:
         from orca.errors import DeployFailedError
 
         try:

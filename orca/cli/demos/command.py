@@ -70,7 +70,7 @@ async def _run_demo(
     return await _run_single_node(session, Demo(session, DemoNode(port), is_kept=is_kept))
 
 
-async def _run_single_node(session: Session, demo: "Demo") -> int:
+async def _run_single_node(session: Session, demo: Demo) -> int:
     """Run a single-node demo and clean up."""
     import trio
 

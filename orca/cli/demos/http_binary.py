@@ -12,7 +12,7 @@ assembles. The output is a minimal ELF file: one header, one segment, code and d
 
 import struct
 from collections.abc import Sequence
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from orca.errors import InvalidRequestError
 
@@ -41,7 +41,7 @@ class _Mark(NamedTuple):
     name: str
 
 
-_Step: TypeAlias = _Call | _Jump | _Mark
+type _Step = _Call | _Jump | _Mark
 
 
 def _program(page_bytes: int) -> list[_Step]:

@@ -83,7 +83,7 @@ class DemoCluster:
         self.nodes = [DemoNode(port, name=f"n{at + 1}", has_peers=True) for at, port in enumerate(ports)]
         self.result: dict[str, Any] = {}
 
-    async def run(self) -> tuple["StatusReply", "NodesReply"]:
+    async def run(self) -> tuple[StatusReply, NodesReply]:
         """Run the demo and return one node's final status. Raises OrcaError on failure."""
         from orca.client import open_client
 
@@ -178,7 +178,7 @@ class DemoCluster:
                 return False
         return True
 
-    async def _deploy(self, client: "NodeClient") -> None:
+    async def _deploy(self, client: NodeClient) -> None:
         """Deploy one replica per node."""
         import orca.model
         from orca.cli.services.service_files import FileOptions, load_files
@@ -257,7 +257,7 @@ class DemoCluster:
                 f"{len(late)} requests failed more than {ROUTED_AROUND_S:g} s after the kill; at {at:.1f} s: {why}"
             )
 
-    async def _settled_status(self, client: "NodeClient") -> "StatusReply":
+    async def _settled_status(self, client: NodeClient) -> StatusReply:
         """Return a status with all replicas ready. A restarted node learns of them later than its peers."""
         seen: list[StatusReply] = []
 
@@ -268,22 +268,22 @@ class DemoCluster:
         await _until(is_settled, f"{self.nodes[0].name} to see all replicas")
         return seen[-1]
 
-    async def _id_of(self, client: "NodeClient", name: str) -> "NodeId":
+    async def _id_of(self, client: NodeClient, name: str) -> NodeId:
         members = (await client.nodes()).members
         return next(one.id for one in members if one.name == name and one.id is not None)
 
-    async def _runs_without(self, client: "NodeClient", dead: "NodeId | None") -> bool:
+    async def _runs_without(self, client: NodeClient, dead: NodeId | None) -> bool:
         """Return whether exactly the desired number of replicas is ready, with none on `dead`."""
         replicas = _running(await _service(client))
         return sum(replicas.values()) == len(self.nodes) and dead not in replicas
 
 
-async def _service(client: "NodeClient") -> "ServiceView":
+async def _service(client: NodeClient) -> ServiceView:
     (found,) = (await client.services()).services
     return found
 
 
-def _running(service: "ServiceView") -> dict["NodeId", int]:
+def _running(service: ServiceView) -> dict[NodeId, int]:
     """Count the ready replicas on each node."""
     counts: dict[NodeId, int] = {}
     for replica in service.allocations:

@@ -46,7 +46,7 @@ class DemoNode:
         self.process: trio.Process | None = None
         self._peer = self._token = ""
 
-    def join(self, peer: "DemoNode", token: str) -> None:
+    def join(self, peer: DemoNode, token: str) -> None:
         """Make the first start join the cluster of `peer`."""
         self._peer, self._token = f"127.0.0.1:{peer.mesh_port}", token
 

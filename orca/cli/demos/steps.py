@@ -43,7 +43,7 @@ ENTRYPOINT ["/server"]
 """
 
 
-def make_narrator(console: "Console") -> "Callable[..., None]":
+def make_narrator(console: Console) -> Callable[..., None]:
     """Return a function that prints and flushes a narration line, except with `--json` or `--quiet`."""
 
     def say(text: str, style: str = "") -> None:
@@ -57,7 +57,7 @@ def make_narrator(console: "Console") -> "Callable[..., None]":
 class Demo:
     """Single-node demo. Each step is announced before it runs."""
 
-    def __init__(self, session: Session, node: "DemoNode", *, is_kept: bool) -> None:
+    def __init__(self, session: Session, node: DemoNode, *, is_kept: bool) -> None:
         self.console = session.console
         self.say = make_narrator(session.console)
         self.node = node
@@ -109,7 +109,7 @@ class Demo:
             response_tables.status(status, self.console)
         self._print_next_steps()
 
-    async def _settled(self, client: "NodeClient") -> "StatusReply":
+    async def _settled(self, client: NodeClient) -> StatusReply:
         """Return the status once the node has probed its runtimes."""
         import trio
 
@@ -121,7 +121,7 @@ class Demo:
             await trio.sleep(0.1)
         return status
 
-    async def _deploy(self, client: "NodeClient", what: str, directory: Path) -> None:
+    async def _deploy(self, client: NodeClient, what: str, directory: Path) -> None:
         import trio
 
         from orca.cli.output.progress import ProgressView
@@ -259,7 +259,7 @@ class Demo:
         await trio.to_thread.run_sync(self.node.remove_files)
 
 
-def docker_unavailable_reason(status: "StatusReply") -> str:
+def docker_unavailable_reason(status: StatusReply) -> str:
     """Return why Docker is unavailable, or an empty string if it is available."""
     for node in status.nodes:
         for runtime in node.facts.runtimes:
@@ -274,13 +274,13 @@ def _hello_directory() -> Path:
     return Path(orca.model.__file__).parent.parent / "examples" / WASM_SERVICE
 
 
-def _only_replica(reply: Any, name: str) -> "AllocationView":
+def _only_replica(reply: Any, name: str) -> AllocationView:
     from orca.commands.name_resolution import resolve_replica
 
     return resolve_replica(name, reply.services)
 
 
-def _is_healed(before: "AllocationView", services: tuple["ServiceView", ...]) -> bool:
+def _is_healed(before: AllocationView, services: tuple[ServiceView, ...]) -> bool:
     """Return whether a replica other than `before`, or a restarted one, is ready."""
     return any(
         replica.is_ready and (replica.id != before.id or replica.restarts > before.restarts)

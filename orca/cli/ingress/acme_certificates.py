@@ -94,7 +94,7 @@ def _read(path: str) -> str:
     return read_text_file(path)
 
 
-def _show(reply: "CertificatesReply", console: "Console") -> None:
+def _show(reply: CertificatesReply, console: Console) -> None:
     """Print the certificate table and any failures."""
     from orca.cli.cluster.nodes_and_gossip import format_span
     from orca.cli.output.text_layout import Column, clean
@@ -113,7 +113,7 @@ def _show(reply: "CertificatesReply", console: "Console") -> None:
         return
     now_ms = reply.observation.at_ms
 
-    def row(one: "CertificateView") -> list[str]:
+    def row(one: CertificateView) -> list[str]:
         until = "" if one.until_ms is None else f"in {format_span(max(0, one.until_ms - now_ms))}"
         due = "" if one.next_at_ms is None else f"in {format_span(max(0, one.next_at_ms - now_ms))}"
         return [

@@ -109,7 +109,7 @@ async def _remove_floating_ip(session: Session, ip: str) -> None:
         _show(await client.about_address.remove_floating_ip(ip), session.console)
 
 
-async def _zone_request(options: dict[str, Any]) -> "ZoneRequest":
+async def _zone_request(options: dict[str, Any]) -> ZoneRequest:
     import trio
 
     from orca.errors import InvalidRequestError
@@ -136,7 +136,7 @@ def _read_secret() -> str:
     return read_standard_input().strip()
 
 
-def _show(reply: "PublicAddressReply", console: "Console") -> None:
+def _show(reply: PublicAddressReply, console: Console) -> None:
     from orca.cli.output.text_layout import Column, clean
 
     if console.as_json:

@@ -63,7 +63,7 @@ async def _off(session: Session, names: tuple[str, ...]) -> None:
         _report(await end_maintenance(client, names), "maintenance mode is off", session.console)
 
 
-def _report(outcome: "ChangeOutcome", text: str, console: "Console") -> None:
+def _report(outcome: ChangeOutcome, text: str, console: Console) -> None:
     from orca.model.ids import display_name
 
     if console.as_json:
@@ -73,7 +73,7 @@ def _report(outcome: "ChangeOutcome", text: str, console: "Console") -> None:
         console.line(f"{display_name(change.service)}: {text}", "green")
 
 
-def _show(reply: "RoutesReply", console: "Console") -> None:
+def _show(reply: RoutesReply, console: Console) -> None:
     """Print the route table, one row per replica.
 
     If the last column does not fit, its contents are printed below the table.
@@ -103,20 +103,20 @@ def _show(reply: "RoutesReply", console: "Console") -> None:
                 console.line(line, "yellow" if route.state or reasons else "dim")
 
 
-def _route_label(route: "RouteView") -> str:
+def _route_label(route: RouteView) -> str:
     from orca.cli.output.text_layout import clean
 
     where = f"{route.domain or '*'}{route.path if route.path != '/' or route.domain is None else ''}"
     return where + (f" [{clean(', '.join(route.conditions))}]" if route.conditions else "")
 
 
-def _route_notes(route: "RouteView") -> list[str]:
+def _route_notes(route: RouteView) -> list[str]:
     from orca.cli.output.text_layout import clean
 
     return [clean(part) for part in (route.state, *route.rules) if part]
 
 
-def _rows(route: "RouteView") -> "list[list[Cell | str]]":
+def _rows(route: RouteView) -> list[list[Cell | str]]:
     """Return a route's rows: route-wide details first, then one row per replica."""
     from orca.cli.output.text_layout import Cell
     from orca.model.ids import display_name
@@ -127,7 +127,7 @@ def _rows(route: "RouteView") -> "list[list[Cell | str]]":
     return [[_route_label(route), display_name(route.service), *first], *(["", "", *one] for one in replicas)]
 
 
-def _replica_cells(replica: "RouteCopyView") -> "list[Cell | str]":
+def _replica_cells(replica: RouteCopyView) -> list[Cell | str]:
     from orca.cli.output.text_layout import Cell, clean
 
     share = "" if replica.percent is None else f"{replica.percent:.3g} %"

@@ -94,7 +94,7 @@ async def _dashboard(session: Session, domain: str | None, off: bool) -> None:
         session.console.warning(f"{former} is no longer served; update contexts and the provider's redirect URI")
 
 
-def _show_dashboard(reply: "DashboardDomainReply", console: "Console") -> None:
+def _show_dashboard(reply: DashboardDomainReply, console: Console) -> None:
     from orca.model.ingress import why_not_public
 
     if reply.domain is None:
@@ -114,7 +114,7 @@ def _show_dashboard(reply: "DashboardDomainReply", console: "Console") -> None:
         console.note(f"Certificate: from the CA of `orca ca show --ingress`; {remedy}")
 
 
-def _show(reply: "SharedDomainsReply", console: "Console") -> None:
+def _show(reply: SharedDomainsReply, console: Console) -> None:
     from orca.cli.output.text_layout import Column, clean
 
     if console.as_json:

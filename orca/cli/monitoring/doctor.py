@@ -54,7 +54,7 @@ async def doctor_command(session: Session, lost: str | None, predicts_loss: bool
     return EXIT_FOUND if any(one.severity is Severity.ERROR for one in reply.findings) else 0
 
 
-async def _with_outside_view(session: Session, reply: "DoctorReply") -> "DoctorReply":
+async def _with_outside_view(session: Session, reply: DoctorReply) -> DoctorReply:
     from urllib.parse import urlsplit
 
     import trio
@@ -85,7 +85,7 @@ async def _predict_loss(session: Session, node: str) -> int:
     return EXIT_FOUND if any(one.severity is Severity.ERROR for one in reply.nodes) else 0
 
 
-def show(reply: "DoctorReply", console: "Console", *, shows_links: bool = False) -> None:
+def show(reply: DoctorReply, console: Console, *, shows_links: bool = False) -> None:
     """Print nodes, links, findings with their fixes, and the fault tolerance outlook."""
     from orca.cli.output.text_layout import Cell, Column, clean
     from orca.model.event import Severity
@@ -121,7 +121,7 @@ def show(reply: "DoctorReply", console: "Console", *, shows_links: bool = False)
     console.line("`orca doctor --if-lost` shows which services and data depend on each node.", "dim")
 
 
-def _show_cause(findings: "list[Finding]", console: "Console", *, shows_all: bool) -> None:
+def _show_cause(findings: list[Finding], console: Console, *, shows_all: bool) -> None:
     """Print the findings of one cause and their fixes. Subjects with the same message share a line."""
     from orca.cli.output.text_layout import clean
 
@@ -145,7 +145,7 @@ def _show_cause(findings: "list[Finding]", console: "Console", *, shows_all: boo
         console.line(f"  fix: {clean(fix)}")
 
 
-def _show_nodes(reply: "DoctorReply", console: "Console") -> None:
+def _show_nodes(reply: DoctorReply, console: Console) -> None:
     from orca.cli.cluster.nodes_and_gossip import format_span
     from orca.cli.output.text_layout import Cell, Column, clean
 
@@ -186,7 +186,7 @@ def _show_nodes(reply: "DoctorReply", console: "Console") -> None:
     console.table(columns, rows)
 
 
-def _link_rows(nodes: "tuple[NodeExamination, ...]") -> "list[list[Cell | str]]":
+def _link_rows(nodes: tuple[NodeExamination, ...]) -> list[list[Cell | str]]:
     from orca.cli.output.text_layout import Cell, clean
     from orca.model.doctor import LinkKind, PathKind
 

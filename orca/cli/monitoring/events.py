@@ -70,14 +70,14 @@ async def events_command(  # noqa: PLR0913, PLR0917 - one parameter per option
     console = session.console
     width = console.width if console.is_terminal else 0
 
-    def show(event: "NodeEvent") -> None:
+    def show(event: NodeEvent) -> None:
         if console.as_json:
             console.data(event, is_streamed=True)
             return
         console.line(*response_tables.event_line(event, width))
         console.out.flush()
 
-    def tell(silence: "NodeSilence") -> None:
+    def tell(silence: NodeSilence) -> None:
         console.problem(f"some events are missing: {response_tables.unreachable_text(silence)}", "yellow")
 
     async with session.client() as client:

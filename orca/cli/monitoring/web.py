@@ -46,7 +46,7 @@ async def web_command(session: Session, no_open: bool, direct: bool, port: int) 
             console.note(f"Forwarding {local} to {dashboard.url}. Press Ctrl-C to stop.")
 
 
-async def _show_link(session: Session, client: "NodeClient", base_url: str, *, opens: bool) -> None:
+async def _show_link(session: Session, client: NodeClient, base_url: str, *, opens: bool) -> None:
     from orca.cli.browser import open_in_browser
 
     login = await client.create_login_code()

@@ -56,7 +56,7 @@ class Console:
         """Print a result line."""
         self.out.write(paint(text, style, is_coloured=self.is_coloured) + "\n")
 
-    def table(self, columns: Sequence[Column], rows: Sequence[Sequence["Cell | str"]]) -> None:
+    def table(self, columns: Sequence[Column], rows: Sequence[Sequence[Cell | str]]) -> None:
         """Print a result table."""
         for text in table(columns, rows, width=self.width, is_coloured=self.is_coloured):
             self.out.write(text + "\n")

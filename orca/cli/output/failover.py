@@ -87,7 +87,7 @@ def stray_data_warnings(
             yield from map(clean, view.losses_of_a_move)
 
 
-def show_protection(views: Iterable[FailoverView], console: "Console") -> None:
+def show_protection(views: Iterable[FailoverView], console: Console) -> None:
     """Say at the end of a deploy whether each project is protected."""
     for view in views:
         has_gaps = view.protection is not None and view.protection.gaps
@@ -109,7 +109,7 @@ def _protection_line(view: FailoverView) -> str:
     return clean(f"{view.project} is {partly}protected: if {view.owner_name} fails, {standbys} takes over")
 
 
-def show_failover(views: Iterable[FailoverView], now_ms: int, console: "Console") -> None:
+def show_failover(views: Iterable[FailoverView], now_ms: int, console: Console) -> None:
     """Print each project's copies, waits, problems and last takeover."""
     for view in views:
         _print(summary_line(view, now_ms), "dim", console)
@@ -135,7 +135,7 @@ def _waits_line(waits: OutputWaitView) -> str:
     return f"{display_name(waits.service)}: output waits {median}, at most {longest} ({frequency})"
 
 
-def _print(text: str, style: str, console: "Console") -> None:
+def _print(text: str, style: str, console: Console) -> None:
     """Text with a command is not wrapped, so that the command can be copied."""
     for line in [clean(text)] if "`orca " in text else wrap(clean(text), console.width):
         console.line(line, style)

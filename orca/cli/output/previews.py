@@ -16,7 +16,7 @@ def preview_line(preview: CopyView, now_ms: int) -> str:
     return clean(f"{preview.project}: {preview_text(preview, now_ms)}")
 
 
-def show_previews(previews: Iterable[CopyView], now_ms: int, console: "Console") -> None:
+def show_previews(previews: Iterable[CopyView], now_ms: int, console: Console) -> None:
     """Print a line for each preview."""
     for preview in previews:
         for line in wrap(preview_line(preview, now_ms), console.width):

@@ -50,7 +50,7 @@ def change_text(change: ServiceChange) -> str:
     return f"{display_name(change.service)} {PAST_TENSE[change.action]}{at}"
 
 
-def bar(progress: "PrepareProgress") -> str:
+def bar(progress: PrepareProgress) -> str:
     """Render a progress bar for an image pull or a compilation."""
     if not progress.total:
         done = f" {format_bytes(progress.current)}" if progress.current else ""
@@ -65,7 +65,7 @@ def bar(progress: "PrepareProgress") -> str:
 class ProgressView:
     """`Report` callback that prints progress to the console."""
 
-    def __init__(self, console: "Console") -> None:
+    def __init__(self, console: Console) -> None:
         self.console = console
         self.warnings: list[str] = []
         self._frame = 0
@@ -180,7 +180,7 @@ def done_text(progress: ServiceProgress) -> str:
     return f"is healthy, {view.ready}/{view.replicas} ready"
 
 
-def _waiting_line(view: "ServiceView") -> str:
+def _waiting_line(view: ServiceView) -> str:
     """Describe the operator action that a rollout is waiting for, or return an empty string."""
     if view.rollout.is_paused:
         return f"is paused; continue with `orca resume {display_name(view.id)}`"
@@ -208,7 +208,7 @@ def _coarse(change: ReplicaChanged) -> str:
     return f"{change.phase.value} {change.is_ready} {change.reason} {step if tenth else ''} {tenth}"
 
 
-def summary(outcome: "ChangeOutcome", console: "Console", elapsed_s: float) -> None:
+def summary(outcome: ChangeOutcome, console: Console, elapsed_s: float) -> None:
     """Print the result of a change, one line per successful service."""
     if outcome.update is not None:
         console.line(f"{outcome.update.project}: {clean(outcome.update.text)}", "green")
@@ -218,7 +218,7 @@ def summary(outcome: "ChangeOutcome", console: "Console", elapsed_s: float) -> N
         _service_summary(outcome, console, elapsed_s)
 
 
-def _service_summary(outcome: "ChangeOutcome", console: "Console", elapsed_s: float) -> None:
+def _service_summary(outcome: ChangeOutcome, console: Console, elapsed_s: float) -> None:
     if outcome.wait is None:
         for change in outcome.changes:
             console.line(change_text(change))
@@ -257,7 +257,7 @@ def _service_summary(outcome: "ChangeOutcome", console: "Console", elapsed_s: fl
         console.note(f"done in {format_duration(elapsed_s)}", "dim")
 
 
-def failures(wait: "WaitOutcome", console: "Console", deployed: Sequence[ServiceChange] = ()) -> None:
+def failures(wait: WaitOutcome, console: Console, deployed: Sequence[ServiceChange] = ()) -> None:
     """Print the unhealthy replicas with their reasons and last log lines, and the revision still serving.
 
     `deployed` has the changes if they were those of a deploy.
@@ -286,7 +286,7 @@ def failures(wait: "WaitOutcome", console: "Console", deployed: Sequence[Service
         console.problem(f"hint: to undo this deploy for every service: orca rollback {project}/")
 
 
-def _projects_to_roll_back(wait: "WaitOutcome", deployed: Sequence[ServiceChange]) -> list[str]:
+def _projects_to_roll_back(wait: WaitOutcome, deployed: Sequence[ServiceChange]) -> list[str]:
     """Return the projects in which the deploy updated several services, and one that failed is still current."""
     if any(change.action is ChangeAction.REMOVE for change in deployed):
         return []

@@ -67,7 +67,7 @@ def age(at_ms: int | None, now_ms: int) -> str:
     return format_duration(seconds) if seconds >= 1 else "0s"
 
 
-def replica_state(replica: "AllocationView") -> Cell:
+def replica_state(replica: AllocationView) -> Cell:
     """Return a replica's state: its health if it runs, else its phase; `unknown` if it cannot be observed."""
     if replica.silent_ms is not None or replica.is_unknown:
         return Cell("unknown", "yellow")
@@ -78,7 +78,7 @@ def replica_state(replica: "AllocationView") -> Cell:
     return Cell(replica.phase.value, PHASE_STYLES[replica.phase])
 
 
-def replica_reason(replica: "AllocationView", now_ms: int) -> str:
+def replica_reason(replica: AllocationView, now_ms: int) -> str:
     """Explain a replica's state, including the time of the next retry during backoff."""
     parts = [clean(replica.reason)] if replica.reason else []
     if replica.silent_ms is not None:
@@ -93,18 +93,18 @@ def replica_reason(replica: "AllocationView", now_ms: int) -> str:
     return ", ".join(parts)
 
 
-def service_state(service: "ServiceView") -> Cell:
+def service_state(service: ServiceView) -> Cell:
     """Return a service's state as one word."""
     condition = service_condition(service)
     return Cell(condition.word, _TONE_STYLES.get(condition.tone, ""))
 
 
-def route_text(route: "RouteSpec") -> str:
+def route_text(route: RouteSpec) -> str:
     """Format a route as `example.com/api`, or `*/` for any domain."""
     return f"{route.domain or '*'}{route.path if route.path != '/' or route.domain is None else ''}"
 
 
-def services_table(services: Sequence["ServiceView"], now_ms: int, console: "Console") -> None:
+def services_table(services: Sequence[ServiceView], now_ms: int, console: Console) -> None:
     """Print the service table, then explanations for unhealthy services."""
     columns = (
         Column("NAME", shrinks_to=14),
@@ -143,13 +143,13 @@ def services_table(services: Sequence["ServiceView"], now_ms: int, console: "Con
     diagnoses(degraded_of(services), console, [service.recovery for service in services])
 
 
-def show_restores(descriptions: Iterable[str], console: "Console") -> None:
+def show_restores(descriptions: Iterable[str], console: Console) -> None:
     """Print each running restore once."""
     for text in dict.fromkeys(filter(None, descriptions)):
         console.line(clean(f"! {text}"), "yellow")
 
 
-def data_advice(services: Sequence["ServiceView"], console: "Console") -> None:
+def data_advice(services: Sequence[ServiceView], console: Console) -> None:
     """Print how to end each outage of a volume, and the warnings. They are not wrapped, so commands can be copied."""
     names_by_text: dict[str, list[str]] = {}
     for service in services:
@@ -159,19 +159,19 @@ def data_advice(services: Sequence["ServiceView"], console: "Console") -> None:
         console.line(clean(f"! {', '.join(names)}: {text}"), "yellow")
 
 
-def _postgres_problems(name: str, view: "PostgresView", console: "Console") -> None:
+def _postgres_problems(name: str, view: PostgresView, console: Console) -> None:
     for problem in problem_lines(name, view):
         for line in wrap(problem, console.width):
             console.line(line, "yellow")
 
 
-def _role_and_lag(replica: "AllocationView", view: "PostgresView | None") -> tuple[str, str]:
+def _role_and_lag(replica: AllocationView, view: PostgresView | None) -> tuple[str, str]:
     if view is None or replica.desired is DesiredStatus.STOPPED:
         return "", ""
     return next(((role_text(view, one), lag_text(one)) for one in view.members if one.node == replica.node), ("", ""))
 
 
-def diagnoses(degraded: Sequence[Degraded], console: "Console", shown: Sequence[str] = ()) -> None:
+def diagnoses(degraded: Sequence[Degraded], console: Console, shown: Sequence[str] = ()) -> None:
     """Print each distinct alert once, with the services that it degrades and its diagnosis, less what is `shown`."""
     by_alert: dict[str, list[Degraded]] = {}
     for one in degraded:
@@ -185,7 +185,7 @@ def diagnoses(degraded: Sequence[Degraded], console: "Console", shown: Sequence[
             console.line(f"  {line}" if number else line, "red")
 
 
-def why_lines(service: "ServiceView", now_ms: int) -> list[str]:
+def why_lines(service: ServiceView, now_ms: int) -> list[str]:
     """Return a few lines that explain why a service is unhealthy, or none if it is healthy."""
     if service.is_stopped:
         return []
@@ -213,7 +213,7 @@ def why_lines(service: "ServiceView", now_ms: int) -> list[str]:
     return lines if hidden <= 0 else [*lines[:WHY_LINES_MAX], f"  … and {hidden} more, see orca ps {name}"]
 
 
-def status(reply: "StatusReply", console: "Console") -> None:
+def status(reply: StatusReply, console: Console) -> None:
     """Print the cluster summary, services and nodes."""
     now_ms = reply.observation.at_ms
     names = {node.facts.id: node.facts.name for node in reply.nodes}
@@ -247,7 +247,7 @@ def status(reply: "StatusReply", console: "Console") -> None:
     nodes_table(reply.nodes, now_ms, console)
 
 
-def lease_lines(reply: "StatusReply") -> list[str]:
+def lease_lines(reply: StatusReply) -> list[str]:
     """Describe each singleton's lease holder and fencing token."""
     return [
         f"{display_name(one.id)}: lease {one.lease.fence} is held by {one.lease.allocation} on "
@@ -257,7 +257,7 @@ def lease_lines(reply: "StatusReply") -> list[str]:
     ]
 
 
-def lock_lines(locks: Sequence["LockView"], now_ms: int) -> list[str]:
+def lock_lines(locks: Sequence[LockView], now_ms: int) -> list[str]:
     """Describe each deploy lock."""
     lines = []
     for one in locks:
@@ -268,12 +268,12 @@ def lock_lines(locks: Sequence["LockView"], now_ms: int) -> list[str]:
     return lines
 
 
-def freshness(observation: "Observation") -> str:
+def freshness(observation: Observation) -> str:
     """Describe how stale a response may be."""
     return "now" if observation.age_ms < 1000 else f"{format_duration(observation.age_ms / 1000)} old"
 
 
-def nodes_table(nodes: Sequence["NodeView"], now_ms: int, console: "Console") -> None:
+def nodes_table(nodes: Sequence[NodeView], now_ms: int, console: Console) -> None:
     """Print the node table, then notes on nodes with problems."""
     columns = (
         Column("NODE", shrinks_to=10),
@@ -321,17 +321,17 @@ def nodes_table(nodes: Sequence["NodeView"], now_ms: int, console: "Console") ->
                 console.line(line, "dim")
 
 
-def gpus_text(gpus: Sequence["GpuFacts"]) -> str:
+def gpus_text(gpus: Sequence[GpuFacts]) -> str:
     """Format GPUs as `2 × A100-SXM4-80GB, T4`."""
     models = Counter(clean(one.model).removeprefix("NVIDIA ") for one in gpus)
     return ", ".join(model if count == 1 else f"{count} × {model}" for model, count in models.items())
 
 
-def _listener_text(ingress: "IngressView") -> str:
+def _listener_text(ingress: IngressView) -> str:
     return f":{ingress.port}" if ingress.scheme == "http" else f":{ingress.port} {ingress.scheme}"
 
 
-def replicas_table(found: "ReplicaList", console: "Console") -> None:
+def replicas_table(found: ReplicaList, console: Console) -> None:
     """Print the replica table. The NODE column appears only if there are several nodes.
 
     Reasons that do not fit are printed in full below the table.
@@ -393,7 +393,7 @@ def replicas_table(found: "ReplicaList", console: "Console") -> None:
         console.note(f"{found.hidden} stopped replicas are hidden; use --all to show them", "dim")
 
 
-def stats(reply: "StatsReply", console: "Console") -> None:
+def stats(reply: StatsReply, console: Console) -> None:
     """Print the resource usage table."""
     columns = (
         Column("REPLICA", shrinks_to=12),
@@ -426,7 +426,7 @@ def stats(reply: "StatsReply", console: "Console") -> None:
         console.line("no running replicas")
 
 
-def history(reply: "HistoryReply", console: "Console") -> None:
+def history(reply: HistoryReply, console: Console) -> None:
     """Print the revision table and mark the current revision."""
     is_pinned = any(one.image_digest for one in reply.revisions)
     now_ms = reply.observation.at_ms
@@ -454,7 +454,7 @@ def history(reply: "HistoryReply", console: "Console") -> None:
     console.table(columns, rows)
 
 
-def event_line(event: "NodeEvent", width: int) -> tuple[str, str]:
+def event_line(event: NodeEvent, width: int) -> tuple[str, str]:
     """Return an event's line and style. A `width` of 0 disables truncation."""
     styles = {Severity.INFO: "", Severity.WARNING: "yellow", Severity.ERROR: "red"}
     subject = display_name(event.service) if event.service else event.node
@@ -462,7 +462,7 @@ def event_line(event: "NodeEvent", width: int) -> tuple[str, str]:
     return (cut(text, width) if width else text), styles[event.severity]
 
 
-def unreachable_text(one: "NodeSilence") -> str:
+def unreachable_text(one: NodeSilence) -> str:
     """Describe an unreachable node."""
     known = "" if one.age_ms is None else f"; last seen {format_duration(round(one.age_ms / 1000))} ago"
     return clean(f"{one.name} ({one.node}) is unreachable: {one.reason}{known}")
@@ -475,7 +475,7 @@ def clock_text(at_ms: int) -> str:
     return time.strftime("%m-%d %H:%M:%S", time.localtime(at_ms / 1000))
 
 
-def versions(found: "Versions", console: "Console") -> None:
+def versions(found: Versions, console: Console) -> None:
     """Print the client and node versions."""
     from orca.build_commit import describe
 

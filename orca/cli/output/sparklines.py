@@ -14,14 +14,14 @@ WIDTH: Final = 20
 """Sparkline width in columns."""
 
 
-def sparkline(points: "Sequence[SeriesPoint]", step_s: int, until_s: int, width: int = WIDTH) -> str:
+def sparkline(points: Sequence[SeriesPoint], step_s: int, until_s: int, width: int = WIDTH) -> str:
     """Render the means of the last `width` steps, scaled to their maximum. Gaps are spaces."""
     last = until_s - until_s % step_s
     known = {one.at_s: one.mean for one in points}
     return bars([known.get(last - step_s * (width - 1 - at)) for at in range(width)])
 
 
-def bars(values: "Sequence[float | None]", top_min: float = 0.0) -> str:
+def bars(values: Sequence[float | None], top_min: float = 0.0) -> str:
     """Render one bar per value and a space for None, scaled to the larger of the maximum and `top_min`."""
     top = max((one for one in values if one is not None), default=0.0)
     top = max(top, top_min)
@@ -31,10 +31,10 @@ def bars(values: "Sequence[float | None]", top_min: float = 0.0) -> str:
     )
 
 
-def show_series(reply: "SeriesReply", kind: "SeriesKind", console: "Console") -> None:
+def show_series(reply: SeriesReply, kind: SeriesKind, console: Console) -> None:
     """Print one row per subject with the mean, peak and sparkline of each metric."""
     from orca.cli.output.response_tables import unreachable_text
-    from orca.cli.output.text_layout import Cell, Column, clean
+    from orca.cli.output.text_layout import Column, clean
 
     if console.as_json:
         console.data(reply)
@@ -63,7 +63,7 @@ def show_series(reply: "SeriesReply", kind: "SeriesKind", console: "Console") ->
         console.line(unreachable_text(gone), "yellow")
 
 
-def _cells(series: "SeriesView | None", text: Callable[[float], str], reply: "SeriesReply") -> "list[Cell | str]":
+def _cells(series: SeriesView | None, text: Callable[[float], str], reply: SeriesReply) -> list[Cell | str]:
     if series is None or not series.points:
         return ["", "", ""]
     mean = sum(one.mean for one in series.points) / len(series.points)
@@ -71,7 +71,7 @@ def _cells(series: "SeriesView | None", text: Callable[[float], str], reply: "Se
     return [text(mean), text(peak), sparkline(series.points, reply.step_s, reply.observation.at_ms // 1000)]
 
 
-def _columns(kind: "SeriesKind") -> tuple[tuple[str, str, Callable[[float], str]], ...]:
+def _columns(kind: SeriesKind) -> tuple[tuple[str, str, Callable[[float], str]], ...]:
     from orca.model.units import format_bytes
 
     def share(value: float) -> str:
@@ -98,7 +98,7 @@ def _columns(kind: "SeriesKind") -> tuple[tuple[str, str, Callable[[float], str]
     }[kind.value]
 
 
-def _name(series: "SeriesView") -> str:
+def _name(series: SeriesView) -> str:
     from orca.model.ids import display_name
 
     if series.service is None:

@@ -10,7 +10,7 @@ if TYPE_CHECKING:
     from orca.model.token_audit_view import ApiTokensReply, AuditReply
 
 
-def api_tokens(reply: "ApiTokensReply", console: "Console") -> None:
+def api_tokens(reply: ApiTokensReply, console: Console) -> None:
     """Print the API token table."""
     now_ms = reply.observation.at_ms
     columns = (
@@ -44,7 +44,7 @@ def _expiry_text(expires_at_ms: int | None, now_ms: int) -> str:
     return "never" if expires_at_ms is None else f"in {age(now_ms, expires_at_ms)}"
 
 
-def audit(reply: "AuditReply", console: "Console") -> None:
+def audit(reply: AuditReply, console: Console) -> None:
     """Print audit records, oldest first, with the reason for each failure."""
     columns = (
         Column("TIME"),

@@ -124,7 +124,7 @@ def is_in_background() -> bool:
     """Return whether using the terminal's input would suspend this process, as after `&` or under `timeout`."""
     try:
         return os.tcgetpgrp(sys.stdin.fileno()) != os.getpgrp()
-    except (AttributeError, OSError):
+    except AttributeError, OSError:
         return False
 
 
@@ -145,7 +145,7 @@ def terminal_size() -> tuple[int, int]:
     """Return the terminal's rows and columns. Ignore COLUMNS and LINES, which would hide a resize."""
     try:
         size = os.get_terminal_size(sys.stdin.fileno())
-    except (AttributeError, OSError):
+    except AttributeError, OSError:
         return 24, 80
     return size.lines or 24, size.columns or 80
 
@@ -153,14 +153,14 @@ def terminal_size() -> tuple[int, int]:
 @contextlib.asynccontextmanager
 async def open_terminal(
     show: Callable[[ExecRecord], None] | None = None, *, by_line: bool = False
-) -> AsyncGenerator[LocalTerminal, None]:
+) -> AsyncGenerator[LocalTerminal]:
     """Open the terminal and watch for resizes. With `show`, output is passed to it as records."""
     with trio.open_signal_receiver(signal.SIGWINCH) as signals:
         yield LocalTerminal(signals) if show is None else RecordingTerminal(signals, show, by_line=by_line)
 
 
 @contextlib.contextmanager
-def raw_mode() -> Generator[None, None, None]:
+def raw_mode() -> Generator[None]:
     """Pass all keys through unchanged, including Ctrl-C. Always restore the previous mode."""
     stdin = sys.stdin.fileno()
     before = termios.tcgetattr(stdin)

@@ -3,7 +3,6 @@
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import TypeVar
 
 from orca.client import NodeClient
 from orca.commands.ambiguous_names import narrow
@@ -15,8 +14,6 @@ from orca.model.core_api_view import LogRecord, ServiceView
 from orca.model.ids import DEFAULT_PROJECT, AllocationId, ProjectName, ServiceId, split_service_id
 from orca.model.run_names import owner_of
 from orca.model.units import WallMs
-
-_Name = TypeVar("_Name", bound=str)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -132,7 +129,7 @@ async def _find_removed(client: NodeClient, text: str, unknown: NotFoundError) -
     raise NotFoundError(unknown.message, hint="; ".join(filter(None, [unknown.hint, *missing[:3]])))
 
 
-def _only(text: str, matches: Sequence[_Name]) -> _Name:
+def _only[NameT: str, Name: str](text: str, matches: Sequence[NameT]) -> NameT:
     if len(matches) > 1:
         raise AmbiguousNameError(f"{text!r} is ambiguous: matches {', '.join(matches[:8])}", hint="use one of these")
     return matches[0]

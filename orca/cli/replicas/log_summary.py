@@ -11,7 +11,7 @@ REPLICAS_SHOWN: Final = 4
 _STYLES: Final = {"error": "red", "warning": "yellow", "info": ""}
 
 
-def show_digest(digest: "LogDigest", console: "Console") -> None:
+def show_digest(digest: LogDigest, console: Console) -> None:
     """Print each pattern's count, time range and replicas, followed by its latest line."""
     from orca.cli.output.response_tables import clock_text
     from orca.cli.output.text_layout import clean, wrap
@@ -35,7 +35,7 @@ def show_digest(digest: "LogDigest", console: "Console") -> None:
         console.line(f"{len(hidden) + digest.other_kinds} more patterns ({lines} lines); use --json to see more", "dim")
 
 
-def _head(kind: "LogPattern") -> str:
+def _head(kind: LogPattern) -> str:
     from orca.cli.output.response_tables import clock_text
 
     times = "once" if kind.count == 1 else f"{kind.count} times"

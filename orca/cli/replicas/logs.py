@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 PREFIX_STYLES: Final = ("cyan", "yellow", "green", "magenta", "blue")
 
 
-def since_ms_of(seconds: float | None) -> "WallMs | None":
+def since_ms_of(seconds: float | None) -> WallMs | None:
     """Return the wall-clock time `seconds` ago, or None for None."""
     import time
 
@@ -79,7 +79,7 @@ async def logs_command(  # noqa: PLR0913 - one parameter per option
     await (_summarize(session, request) if is_summary else _print(session, request, with_time=with_time))
 
 
-async def _print(session: Session, request: "LogRequest", *, with_time: bool) -> None:
+async def _print(session: Session, request: LogRequest, *, with_time: bool) -> None:
     from orca.cli.output.text_layout import paint
     from orca.model.ids import display_name
 
@@ -87,7 +87,7 @@ async def _print(session: Session, request: "LogRequest", *, with_time: bool) ->
     widest = 0
     services: dict[str, int] = {}
 
-    def show(record: "LogRecord") -> None:
+    def show(record: LogRecord) -> None:
         nonlocal widest
         if console.as_json:
             console.data(record, is_streamed=True)
@@ -115,7 +115,7 @@ async def _print(session: Session, request: "LogRequest", *, with_time: bool) ->
         console.note(f"no output of replaced replicas; for current replicas and their restarts, run: orca logs {name}")
 
 
-async def _summarize(session: Session, request: "LogRequest") -> None:
+async def _summarize(session: Session, request: LogRequest) -> None:
     from orca.cli.replicas.log_summary import show_digest
     from orca.commands.log_digest import Summary
     from orca.errors import InvalidRequestError
@@ -124,7 +124,7 @@ async def _summarize(session: Session, request: "LogRequest") -> None:
         raise InvalidRequestError("--summarize and --follow are mutually exclusive")
     summary = Summary()
 
-    def take(record: "LogRecord") -> None:
+    def take(record: LogRecord) -> None:
         if record.allocation:
             summary.take(record)
         else:

@@ -67,7 +67,7 @@ async def run_command(
     return code
 
 
-async def _run_detached(console: "Console", client: "NodeClient", spec: "ServiceSpec") -> None:
+async def _run_detached(console: Console, client: NodeClient, spec: ServiceSpec) -> None:
     from orca.cli.output.progress import ProgressView
     from orca.cli.piped_input import warn_of_unread_input
     from orca.commands.run_one_off import RunOutcome, start_run
@@ -82,7 +82,7 @@ async def _run_detached(console: "Console", client: "NodeClient", spec: "Service
 
 
 async def _run_attached(
-    console: "Console", client: "NodeClient", spec: "ServiceSpec", *, is_interactive: bool, wants_tty: bool | None
+    console: Console, client: NodeClient, spec: ServiceSpec, *, is_interactive: bool, wants_tty: bool | None
 ) -> int:
     import sys
     from contextlib import ExitStack
@@ -123,7 +123,7 @@ async def _run_attached(
     return code
 
 
-def _options(values: dict[str, Any]) -> "RunOptions":
+def _options(values: dict[str, Any]) -> RunOptions:
     from orca.commands.run_one_off import RunOptions
     from orca.errors import InvalidRequestError
     from orca.model.ids import DEFAULT_PROJECT, ProjectName

@@ -33,7 +33,7 @@ class ClusterRestore:
     @classmethod
     def read(
         cls, console: Console, url: str, at: str, key_file: str | None, *, is_drill: bool, takes_over: bool
-    ) -> "ClusterRestore":
+    ) -> ClusterRestore:
         """Collect the key and the credentials before any host changes. Raises InvalidRequestError."""
         key = read_recovery_key(console, key_file)
         access = repository_access(url, key, console.environ)

@@ -15,7 +15,7 @@ import tempfile
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, Final, ParamSpec, TypeVar, get_type_hints
+from typing import Any, Final, get_type_hints
 
 import msgspec
 
@@ -26,8 +26,6 @@ from orca.cli.servers.remote.programs import last_lines
 from orca.client.ssh import SshDestination, ssh_argv
 from orca.errors import ForbiddenError, InvalidRequestError, NodeUnreachableError, OrcaError
 
-P = ParamSpec("P")
-T = TypeVar("T")
 _END: Final = "orca-script-ended"
 _SHELL: Final = (
     f'echo; echo {_END} 0; while read -r verb text; do [ "$verb" = run ] && eval "$(echo "$text" | base64 -d)"; done'
@@ -140,7 +138,7 @@ class Connection:
         self._leave_python()
         self.survey = self.survey._replace(python=python)
 
-    def call(self, function: Callable[P, T], *arguments: P.args, **keywords: P.kwargs) -> T:
+    def call[**P, T](self, function: Callable[P, T], *arguments: P.args, **keywords: P.kwargs) -> T:
         """Call a function of `remote` on the host. The arguments arrive as plain JSON values."""
         if not self._is_in_python:
             self._send_script(f"{shlex.join((self.survey.python, '-I', '-c', _LOADER))} || exit; echo {_END} 0")

@@ -5,7 +5,7 @@ import time
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -17,7 +17,6 @@ from orca.cli.servers.remote.daemon import NodeState
 from orca.client.ssh import SshDestination
 from orca.errors import ConflictError, InvalidRequestError
 
-T = TypeVar("T")
 _PARALLEL_MAX: Final = 16
 _POLL_S: Final = 0.5
 
@@ -37,7 +36,7 @@ def connect_all(stack: ExitStack, console: Console, destinations: Iterable[SshDe
     return list(hosts.values())
 
 
-def on_each(hosts: Sequence[Connection], step: Callable[[Connection], T]) -> dict[str, T]:
+def on_each[T](hosts: Sequence[Connection], step: Callable[[Connection], T]) -> dict[str, T]:
     """Run `step` on all hosts at once, and return the results by label. Raises the first error once all have ended."""
     with ThreadPoolExecutor(_PARALLEL_MAX) as pool:
         running = {host.label: pool.submit(step, host) for host in hosts}
@@ -57,7 +56,7 @@ def take_over(hosts: Sequence[Connection], planned: dict[str, NodeState]) -> Non
             raise ConflictError(f"the node on {label} is not as it was when it was checked", hint="repeat the command")
 
 
-def ask_node(host: Connection, path: str, reply: type[T]) -> T:
+def ask_node[T](host: Connection, path: str, reply: type[T]) -> T:
     """Read from the API of the host's node."""
     return msgspec.convert(host.call(daemon.call_api, path), reply)
 

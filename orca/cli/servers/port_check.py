@@ -42,7 +42,7 @@ def read_firewalls(host: Connection) -> tuple[Firewall, ...] | None:
     """Return the firewalls that a host uses; None if they are unknown, or its release is too old to tell."""
     try:
         return msgspec.json.decode(host.call(ports.list_firewalls), type=tuple[Firewall, ...] | None)
-    except (HostStepError, msgspec.DecodeError):
+    except HostStepError, msgspec.DecodeError:
         return None
 
 

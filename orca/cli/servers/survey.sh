@@ -16,7 +16,7 @@ if platform=$(find_platform); then echo "platform=$platform"; else echo "platfor
 # Until the client's release is on this host, any recent Python can examine it. The newest release comes first,
 # because one that is in use is never deleted.
 for python in $(ls -dt /opt/orca-releases/*/complete 2>/dev/null | sed 's|complete$|bin/python|') \
-  /opt/orca/.venv/bin/python python3 python3.14 python3.13 python3.12 python3.11; do
+  /opt/orca/.venv/bin/python python3 python3.15 python3.14 python3.13 python3.12 python3.11; do
   if "$python" -I -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null; then
     echo "python=$(command -v "$python")"
     break

@@ -80,5 +80,5 @@ def _git(directory: Path, *words: str) -> bytes | None:
     command = ["git", "-C", str(directory), *words]
     try:
         return subprocess.run(command, capture_output=True, timeout=_GIT_TIMEOUT_S, check=True).stdout  # noqa: S603
-    except (OSError, ValueError, subprocess.SubprocessError):
+    except OSError, ValueError, subprocess.SubprocessError:
         return None

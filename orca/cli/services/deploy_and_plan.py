@@ -88,7 +88,7 @@ def _budget_bytes(text: str) -> int:
     return budget_bytes
 
 
-def _preview_request(values: dict[str, Any]) -> "CopyRequest | None":
+def _preview_request(values: dict[str, Any]) -> CopyRequest | None:
     from orca.errors import InvalidRequestError
     from orca.model.ids import ProjectName
     from orca.model.preview import LIFETIME_S_MAX, Allowance, CopyRequest
@@ -112,7 +112,7 @@ def _preview_request(values: dict[str, Any]) -> "CopyRequest | None":
     return None if request == CopyRequest() else request
 
 
-def _rehearsal_request(values: dict[str, Any]) -> "RehearsalRequest | None":
+def _rehearsal_request(values: dict[str, Any]) -> RehearsalRequest | None:
     import re
 
     from orca.errors import InvalidRequestError
@@ -145,8 +145,8 @@ def _rehearsal_request(values: dict[str, Any]) -> "RehearsalRequest | None":
 
 
 async def _load(
-    client: "NodeClient", session: Session, values: dict[str, Any], *, prune: bool, is_plan: bool = False
-) -> "LoadedInput":
+    client: NodeClient, session: Session, values: dict[str, Any], *, prune: bool, is_plan: bool = False
+) -> LoadedInput:
     """Load the files named on the command line."""
     from pathlib import Path
 
@@ -241,7 +241,7 @@ async def deploy_command(
         other = session.spelling("--lock-id") if lock else "--detach"
         raise InvalidRequestError(f"--lock and {other} are mutually exclusive")
 
-    async def change(client: "NodeClient", report: "Report") -> "ChangeOutcome":
+    async def change(client: NodeClient, report: Report) -> ChangeOutcome:
         try:
             ticket = await client.begin_deploy()
         except OrcaError:

@@ -80,7 +80,7 @@ class CommitDeploy:
         """Deploy, and return the exit code."""
         return await run_change(session, self._change, is_deploy=True)
 
-    async def _change(self, client: "NodeClient", report: Report) -> ChangeOutcome:
+    async def _change(self, client: NodeClient, report: Report) -> ChangeOutcome:
         def tell(news: Progress) -> None:
             if isinstance(news, BuildStarted) and Path(news.context).is_absolute():
                 news = msgspec.structs.replace(news, context=os.path.relpath(news.context, self.tree))

@@ -68,13 +68,13 @@ async def _release(session: Session, names: tuple[str, ...]) -> None:
     session.console.result(replace(replies[-1], locks=locks), f"{', '.join(projects)}: deploys are unlocked")
 
 
-def _projects(names: tuple[str, ...]) -> "tuple[ProjectName, ...]":
+def _projects(names: tuple[str, ...]) -> tuple[ProjectName, ...]:
     from orca.model.ids import DEFAULT_PROJECT, ProjectName
 
     return tuple(ProjectName(name) for name in names) or (DEFAULT_PROJECT,)
 
 
-def _show(reply: "LocksReply", console: "Console") -> None:
+def _show(reply: LocksReply, console: Console) -> None:
     """Print the lock table."""
     from orca.cli.cluster.nodes_and_gossip import format_span
     from orca.cli.output.text_layout import Column, clean

@@ -49,7 +49,7 @@ async def generate_command(session: Session, words: tuple[str, ...]) -> None:
         plan_diff.plan(plan, Console(out=sys.stderr, environ=console.environ))
 
 
-async def _plan(session: Session, made: "Generated") -> "tuple[PlanReply | None, str]":
+async def _plan(session: Session, made: Generated) -> tuple[PlanReply | None, str]:
     """Return the plan for the generated file, or the reason why there is none."""
     from orca.errors import OrcaError
     from orca.model.core_api_view import DeployRequest

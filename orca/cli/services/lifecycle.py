@@ -35,7 +35,7 @@ def names_argument() -> click.Argument:
 
 async def run_change(
     session: Session,
-    change: "Callable[[NodeClient, Report], Awaitable[ChangeOutcome]]",
+    change: Callable[[NodeClient, Report], Awaitable[ChangeOutcome]],
     *,
     is_deploy: bool = False,
 ) -> int:

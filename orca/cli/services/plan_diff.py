@@ -28,7 +28,7 @@ WORDS: Final = {
 }
 
 
-def plan(reply: "PlanReply", console: "Console") -> None:
+def plan(reply: PlanReply, console: Console) -> None:
     """Print each service's changes, then the totals."""
     stopping = {service for project in reply.failover for service in project.stops}
     for one in reply.services:
@@ -49,7 +49,7 @@ def plan(reply: "PlanReply", console: "Console") -> None:
     )
 
 
-def _service(one: "ServicePlan", console: "Console", *, is_stopped_once: bool) -> None:
+def _service(one: ServicePlan, console: Console, *, is_stopped_once: bool) -> None:
     mark = MARKS[one.action]
     console.line(f"{mark.text} {display_name(one.service)} {WORDS[one.action]}", mark.style)
     if one.image_digest and all(change.key != "source.digest" for change in one.fields):
@@ -83,7 +83,7 @@ def _service(one: "ServicePlan", console: "Console", *, is_stopped_once: bool) -
     console.line()
 
 
-def _failover(plan: "FailoverPlan", console: "Console") -> None:
+def _failover(plan: FailoverPlan, console: Console) -> None:
     if plan.is_on == plan.was_on and not (plan.entering or plan.leaving or plan.concerns):
         if plan.protection is not None:
             console.line(clean(f"= {plan.project} would be {plan.protection.label}"), "dim")
@@ -98,7 +98,7 @@ def _failover(plan: "FailoverPlan", console: "Console") -> None:
     console.line()
 
 
-def _failover_effects(plan: "FailoverPlan") -> Iterator[tuple[str, str]]:
+def _failover_effects(plan: FailoverPlan) -> Iterator[tuple[str, str]]:
     size = "an unknown amount" if plan.needed_bytes is None else format_bytes(plan.needed_bytes)
     size += f" plus the size of {', '.join(plan.unmeasured)}" if plan.unmeasured else ""
     if plan.entering:
@@ -128,7 +128,7 @@ def _failover_effects(plan: "FailoverPlan") -> Iterator[tuple[str, str]]:
     yield from ((f"! {text}", "yellow") for text in plan.concerns)
 
 
-def _mount(mount: "MountPlan", console: "Console") -> None:
+def _mount(mount: MountPlan, console: Console) -> None:
     nodes = ", ".join(mount.nodes)
     handling = {
         "shipped": "shipped with the revision",
@@ -143,7 +143,7 @@ def _mount(mount: "MountPlan", console: "Console") -> None:
         console.line(line, "red" if mount.handling == "lost" else "cyan")
 
 
-def _public_ports(one: "ServicePlan", console: "Console") -> None:
+def _public_ports(one: ServicePlan, console: Console) -> None:
     for port in one.public_ports:
         host = f"[{port.host_ip}]" if ":" in port.host_ip else port.host_ip
         mapping = clean(f"{host}:{port.host_port} → {port.port}/{port.protocol.value}")
@@ -158,7 +158,7 @@ def _public_ports(one: "ServicePlan", console: "Console") -> None:
         console.line("        ingress: {tls: acme, https: redirect}", "dim")
 
 
-def _field(change: "FieldChange", console: "Console") -> None:
+def _field(change: FieldChange, console: Console) -> None:
     before, after = clean(change.before), clean(change.after)
     if not before:
         _block("+", f"{change.key}: {after}", "green", console)
@@ -172,6 +172,6 @@ def _field(change: "FieldChange", console: "Console") -> None:
         _block("  +", after, "green", console)
 
 
-def _block(mark: str, text: str, style: str, console: "Console") -> None:
+def _block(mark: str, text: str, style: str, console: Console) -> None:
     for index, line in enumerate(wrap(text, console.width - 5 - len(mark))):
         console.line(f"    {mark if index == 0 else ' ' * len(mark)} {line}", style)

@@ -56,7 +56,7 @@ async def _rm(session: Session, project: str) -> None:
         session.console.result(await client.remove_quota(ProjectName(project)), f"removed the quota of {project}")
 
 
-def _request(limits: dict[str, str | None], session: Session) -> "QuotaRequest":
+def _request(limits: dict[str, str | None], session: Session) -> QuotaRequest:
     from msgspec import UNSET
 
     from orca.errors import InvalidRequestError
@@ -77,7 +77,7 @@ def _request(limits: dict[str, str | None], session: Session) -> "QuotaRequest":
     )
 
 
-def _show(reply: "QuotasReply", console: "Console") -> None:
+def _show(reply: QuotasReply, console: Console) -> None:
     """Print each project's usage and limits."""
     from orca.cli.output.text_layout import Column, clean
     from orca.model.units import format_bytes, format_cpu

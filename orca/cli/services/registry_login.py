@@ -104,7 +104,7 @@ def _describe(host: str | None, project: str | None) -> str:
     return f"the login to {_registry(host)} for {scope}"
 
 
-async def _credentials(registry: str, username: str | None, *, from_stdin: bool) -> "RegistryCredentials":
+async def _credentials(registry: str, username: str | None, *, from_stdin: bool) -> RegistryCredentials:
     import trio
 
     from orca.client.docker_credentials import docker_credentials
@@ -134,7 +134,7 @@ def _read_password(from_stdin: bool) -> str:
     return read_standard_input(keeps_line_ends=True).rstrip("\r\n")
 
 
-def _show(reply: "RegistriesReply", console: "Console") -> None:
+def _show(reply: RegistriesReply, console: Console) -> None:
     from orca.cli.output.response_tables import age
     from orca.cli.output.text_layout import Column, clean
 

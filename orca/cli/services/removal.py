@@ -95,7 +95,7 @@ async def down_command(  # noqa: PLR0913 - one for each option
         await _confirm(session, services, volumes, also=f"the history of {project}" if erases_history else "")
     outcomes: list[DownOutcome] = []
 
-    async def change(client: "NodeClient", report: "Report") -> "DownOutcome":
+    async def change(client: NodeClient, report: Report) -> DownOutcome:
         if with_volumes:
             outcomes.append(
                 await remove_project_and_volumes(
@@ -126,7 +126,7 @@ async def down_command(  # noqa: PLR0913 - one for each option
     return code
 
 
-def _report_deletion(outcome: "VolumesDownOutcome", console: "Console") -> None:
+def _report_deletion(outcome: VolumesDownOutcome, console: Console) -> None:
     """Print what was deleted and what remains. Raises OrcaError if a volume that should be gone is not."""
     from orca.cli.output.text_layout import clean
     from orca.errors import OrcaError
@@ -142,7 +142,7 @@ def _report_deletion(outcome: "VolumesDownOutcome", console: "Console") -> None:
         raise OrcaError(reasons, hint="`orca volume ls` shows what remains")
 
 
-def _show_remains(outcome: "DownOutcome", console: "Console", *, is_after_deletion: bool = False) -> None:
+def _show_remains(outcome: DownOutcome, console: Console, *, is_after_deletion: bool = False) -> None:
     from orca.cli.output.text_layout import clean
 
     kept, project = outcome.kept, outcome.project
@@ -175,7 +175,7 @@ def _show_remains(outcome: "DownOutcome", console: "Console", *, is_after_deleti
         console.line(f"project {project} has no volumes or secrets")
 
 
-def _show_history(outcome: "DownOutcome", console: "Console") -> None:
+def _show_history(outcome: DownOutcome, console: Console) -> None:
     from orca.backup_times import format_time
     from orca.commands.project_volumes import is_deletable
     from orca.exact_time import exact_time
@@ -192,7 +192,7 @@ def _show_history(outcome: "DownOutcome", console: "Console") -> None:
 
 
 async def _confirm(
-    session: Session, services: "Sequence[ServiceView]", volumes: "Sequence[VolumeView]" = (), *, also: str = ""
+    session: Session, services: Sequence[ServiceView], volumes: Sequence[VolumeView] = (), *, also: str = ""
 ) -> None:
     """Prompt for confirmation. Raises InvalidRequestError unless the user agrees."""
     import sys

@@ -111,7 +111,7 @@ async def _import(session: Session, path: str, project: str | None, for_cluster:
 
 
 async def _store(
-    client: "NodeClient", values: dict["SecretId", bytes], console: "Console", is_variable: bool, env_file: str | None
+    client: NodeClient, values: dict[SecretId, bytes], console: Console, is_variable: bool, env_file: str | None
 ) -> None:
     from orca.cli.services.variable_commands import change_variables
 
@@ -177,7 +177,7 @@ def _check_scope(project: str | None, for_cluster: bool) -> None:
         raise InvalidRequestError("--project and --cluster are mutually exclusive")
 
 
-def _id(name: str, project: str | None, for_cluster: bool) -> "SecretId":
+def _id(name: str, project: str | None, for_cluster: bool) -> SecretId:
     """Resolve `name` to a secret ID. Raises InvalidRequestError if it conflicts with the options."""
     from orca.errors import InvalidRequestError
     from orca.model.ids import DEFAULT_PROJECT, ProjectName, SecretId
@@ -213,7 +213,7 @@ def _value(name: str, path: str | None) -> bytes:
     return value
 
 
-def _show_list(reply: "SecretsReply", console: "Console", *, only_cluster: bool) -> None:
+def _show_list(reply: SecretsReply, console: Console, *, only_cluster: bool) -> None:
     from orca.cli.output.text_layout import Column, clean
     from orca.model.ids import display_name
 
@@ -246,7 +246,7 @@ def _show_list(reply: "SecretsReply", console: "Console", *, only_cluster: bool)
         console.line("no secrets; create one with `orca secrets set NAME`", "dim")
 
 
-def _show_change(reply: "SecretsChangeReply", console: "Console", word: str = "set") -> None:
+def _show_change(reply: SecretsChangeReply, console: Console, word: str = "set") -> None:
     from orca.model.ids import display_name
 
     if console.as_json:

@@ -70,7 +70,7 @@ async def _skip(session: Session, project: str) -> None:
         _show(await client.skip_images(project, ChangeRequest()), project, session.console)
 
 
-def _show(reply: "UpdatesReply", project: str | None, console: "Console") -> None:
+def _show(reply: UpdatesReply, project: str | None, console: Console) -> None:
     from orca.backup_times import format_time
     from orca.cli.output.text_layout import Column, clean
     from orca.model.ids import display_name

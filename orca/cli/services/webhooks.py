@@ -143,7 +143,7 @@ async def _rm(session: Session, name: str) -> None:
         session.console.result(await client.about_webhooks.remove(WebhookId(name)), f"removed webhook {name}")
 
 
-def _show(reply: "WebhooksReply", console: "Console") -> None:
+def _show(reply: WebhooksReply, console: Console) -> None:
     """Print the webhook table."""
     from orca.cli.output.text_layout import Column, clean
     from orca.model.units import format_duration

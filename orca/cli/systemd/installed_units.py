@@ -51,7 +51,7 @@ def _read(path: Path) -> InstalledUnit | None:
             return None
         settings = parse_unit(decode_text(path.read_bytes(), str(path), is_lenient=True))
         values = settings and parse_node_arguments(settings.arguments)
-    except (OSError, click.UsageError):
+    except OSError, click.UsageError:
         return None
     return (
         InstalledUnit(path.stem, values, settings.environment) if settings and values and values["data_dir"] else None

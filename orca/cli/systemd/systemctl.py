@@ -89,7 +89,7 @@ class Systemd:
         while self._call("systemctl", "--user", "show-environment").returncode and time.monotonic() < ends_at:
             time.sleep(_POLL_S)
 
-    def _call(self, *command: str) -> "subprocess.CompletedProcess[str]":
+    def _call(self, *command: str) -> subprocess.CompletedProcess[str]:
         environ = {"XDG_RUNTIME_DIR": f"/run/user/{os.geteuid()}", **self.environ}  # `su` and `sudo` do not set it
         try:
             return subprocess.run(  # noqa: S603 - systemd's programs, with a validated unit name

@@ -91,7 +91,7 @@ def uninstall_node(systemd: Systemd, unit: InstalledUnit) -> tuple[list[str], Un
 def _read_report(data_dir: Path) -> UninstallReport | None:
     try:
         return msgspec.json.decode((data_dir / REPORT).read_bytes(), type=UninstallReport)
-    except (OSError, msgspec.DecodeError):
+    except OSError, msgspec.DecodeError:
         return None
 
 

@@ -1,7 +1,7 @@
 """UI state and key handling for `orca top`: keys in, actions out. Never blocks."""
 
 from collections.abc import Callable, Sequence
-from typing import Final, TypeAlias
+from typing import Final
 
 import msgspec
 
@@ -43,7 +43,7 @@ class PagerMode(msgspec.Struct, frozen=True):
     at: int = 0
 
 
-Mode: TypeAlias = NormalMode | ConfirmMode | InputMode | PagerMode
+type Mode = NormalMode | ConfirmMode | InputMode | PagerMode
 
 
 class Run(msgspec.Struct, frozen=True):
@@ -62,7 +62,7 @@ class Quit(msgspec.Struct, frozen=True):
     """Action: quit."""
 
 
-Action: TypeAlias = Run | Open | Quit
+type Action = Run | Open | Quit
 
 PAGE: Final = 10
 REPLICAS_DIGITS_MAX: Final = 5

@@ -141,6 +141,6 @@ def _joined(placement: Placement) -> str:
     return posixpath.normpath(posixpath.join(placement.directory, placement.name))
 
 
-async def _chunks(file: IO[bytes]) -> AsyncGenerator[bytes, None]:
+async def _chunks(file: IO[bytes]) -> AsyncGenerator[bytes]:
     while chunk := await trio.to_thread.run_sync(file.read, CHUNK_BYTES):
         yield chunk

@@ -40,7 +40,7 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True):
     released: tuple[bytes, ...] = ()
     is_from_git: bool = False
 
-    def below(self, directory: bytes) -> "Manifest":
+    def below(self, directory: bytes) -> Manifest:
         """Return the manifest of a `directory` or file in this one."""
         files = {_relative(path, directory): file for path, file in self.files.items() if is_in(path, directory)}
         released = tuple(_relative(path, directory) for path in self.released if is_in(path, directory))

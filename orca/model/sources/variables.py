@@ -138,7 +138,7 @@ class ProjectVariables(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=
         for key, lines in self.files.items():
             yield from ((key, line) for line in lines if line.by_hand is not None)
 
-    def masked(self, mask: str) -> "ProjectVariables":
+    def masked(self, mask: str) -> ProjectVariables:
         """Return the same names and choices, with `mask` as every value, and nothing that could confirm a guess."""
         files = {}
         for key, lines in self.files.items():
@@ -152,7 +152,7 @@ class ProjectVariables(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=
             choices=self.choices,
         )
 
-    def with_values(self, values: Mapping[str, str], key: str | None = None) -> "ProjectVariables":
+    def with_values(self, values: Mapping[str, str], key: str | None = None) -> ProjectVariables:
         """Return the result of setting `values` by hand in the file `key`, or else for the project."""
         scope = HandScope.PROJECT if key is None else HandScope.FILE
         lines = [Definition(name=name, template=literal(value), by_hand=scope) for name, value in values.items()]
@@ -160,12 +160,12 @@ class ProjectVariables(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=
         key = key or self.variable_files[-1]
         return replace(changed, files={**changed.files, key: with_lines_by_hand(changed.files.get(key, ()), lines)})
 
-    def without_value(self, name: str, key: str | None = None) -> "ProjectVariables":
+    def without_value(self, name: str, key: str | None = None) -> ProjectVariables:
         """Return the result of removing the value that was set by hand, or if there is none, the remembered one."""
         changed = self._without({name}, key, is_by_hand=True)
         return changed if changed.files != self.files else self._without({name}, key, is_by_hand=False)
 
-    def _without(self, names: Collection[str], key: str | None, *, is_by_hand: bool) -> "ProjectVariables":
+    def _without(self, names: Collection[str], key: str | None, *, is_by_hand: bool) -> ProjectVariables:
         """Remove `names` from the file `key`, or else from the project's variables, which include the shell's."""
         is_project = key is None or key in self.variable_files
         keys = self.variable_files if key is None else (key,)

@@ -1,7 +1,7 @@
 """What all simulated transfer jobs share. A job is a generator that yields the seconds for which it waits."""
 
 from collections.abc import Callable, Generator
-from typing import Final, TypeAlias, TypeVar
+from typing import Final
 
 from consensus.scheduler.context import SchedulingContext, build_context
 from consensus.state.cluster import ClusterState, Outcome
@@ -14,8 +14,7 @@ from simulations.nodes.node import Daemon
 from simulations.nodes.volumes.databases import Databases
 from simulations.nodes.volumes.disk import VolumeDisk
 
-T = TypeVar("T")
-Steps: TypeAlias = Generator[float, None, T]
+type Steps[T] = Generator[float, None, T]
 STEP_S: Final = 0.03
 """Mean duration of a file operation."""
 WAKE_S: Final = 0.02

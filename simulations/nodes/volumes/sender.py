@@ -53,7 +53,7 @@ class Sender:
             while True:
                 request = msgspec.msgpack.decode((yield from stream.receive()), type=Request)
                 stream.send((yield from self._handle(session, request)))
-        except (NodeUnreachableError, NotAvailableError):
+        except NodeUnreachableError, NotAvailableError:
             stream.close()  # the target retries after either
         except OrcaError as error:
             stream.send(Response(error=error.message))

@@ -14,7 +14,7 @@ from tests.support.serf_agent import AUTH_KEY, CONFIG, HOST, agent_command, envi
 from tests.support.waiting import until
 
 
-def serf(rpc: str, *args: str, key: str = AUTH_KEY, timeout_s: float = 60.0) -> "subprocess.CompletedProcess[str]":
+def serf(rpc: str, *args: str, key: str = AUTH_KEY, timeout_s: float = 60.0) -> subprocess.CompletedProcess[str]:
     """Run `serf ARGS` against the RPC port at `rpc`."""
     subcommand, *rest = args
     line = ["serf", subcommand, f"-rpc-addr={rpc}", f"-rpc-auth={key}", *rest]
@@ -33,7 +33,7 @@ class RealAgent:
     options: tuple[str, ...] = ()
     port: int = field(default_factory=free_port)
     rpc_port: int = field(default_factory=free_port)
-    process: "subprocess.Popen[bytes] | None" = None
+    process: subprocess.Popen[bytes] | None = None
 
     @property
     def rpc(self) -> str:

@@ -37,7 +37,7 @@ def shown(number: int, port: int, name: str, roots: str) -> str:
         ):
             found = tls.getpeercert()
             return "" if found is None else str(found["serialNumber"])
-    except (ssl.SSLError, OSError):
+    except ssl.SSLError, OSError:
         return ""
 
 

@@ -58,7 +58,7 @@ class EventStream:
 class Follower:
     """An `orca events -f` process. `lines` is its output so far."""
 
-    def __init__(self, process: "subprocess.Popen[bytes]") -> None:
+    def __init__(self, process: subprocess.Popen[bytes]) -> None:
         self.process = process
         self.lines: list[bytes] = []
         self._thread = threading.Thread(target=self._read)

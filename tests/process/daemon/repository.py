@@ -76,7 +76,7 @@ class Repository:
         self.git("commit", "--quiet", "--allow-empty", "--message", subject)
         return self.git("rev-parse", "HEAD")
 
-    def add_submodule(self, path: str, url: str, inner: "Repository", **settings: str) -> str:
+    def add_submodule(self, path: str, url: str, inner: Repository, **settings: str) -> str:
         """Commit the head of `inner` as a submodule, without cloning it."""
         (self.path / path).mkdir(parents=True)
         for key, value in {"path": path, "url": url, **settings}.items():
@@ -91,7 +91,7 @@ class Repository:
         options, refs = [one for one in args if one[0] == "-"], [one for one in args if one[0] != "-"]
         return self.run(*settings, "push", *options, address_of(node, project), *(refs or ["main"]))
 
-    def begin_push(self, node: Node) -> "subprocess.Popen[bytes]":
+    def begin_push(self, node: Node) -> subprocess.Popen[bytes]:
         """Start a push in its own process group."""
         command = ["git", "push", address_of(node), "main"]
         return subprocess.Popen(command, cwd=self.path, stderr=subprocess.PIPE, start_new_session=True)

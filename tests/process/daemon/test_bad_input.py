@@ -60,7 +60,7 @@ def test_invalid_body_has_a_stable_error_code(
     for path in ("/v1/deploys", "/v1/plan"):
         try:
             reply = fetch(wasm_node.api, "POST", path, body=body, headers=headers)
-        except (BrokenPipeError, ConnectionResetError):
+        except BrokenPipeError, ConnectionResetError:
             assert len(body) > 1 << 20, "only a body that is too large may be cut off"
             continue
         assert reply.status in statuses, reply.text

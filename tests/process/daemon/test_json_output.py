@@ -3,7 +3,7 @@
 import json
 import signal
 import subprocess
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 import pytest
@@ -33,18 +33,17 @@ from tests.support.ports import free_port
 from tests.support.service_files import HELLO_WAT, module, worker
 from tests.support.waiting import until
 
-T = TypeVar("T")
 SAYING_WAT = answer("content-type: text/plain\n\nsaid\n")
 
 
-def decoded(text: str, shape: type[T]) -> T:
+def decoded[T](text: str, shape: type[T]) -> T:
     """Decode `text` as `shape`, which must account for every key and value."""
     value = msgspec.json.decode(text, type=shape)
     assert json.loads(msgspec.json.encode(value)) == json.loads(text)
     return value
 
 
-def shown(node: Node, shape: type[T], *args: str, code: int = 0) -> T:
+def shown[T](node: Node, shape: type[T], *args: str, code: int = 0) -> T:
     """Return the one document that `orca --json ARGS` prints, and assert that there is no other output."""
     done = node.cli("--json", *args)
     assert done.code == code, str(done)

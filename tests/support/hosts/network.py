@@ -1,7 +1,6 @@
 """Network namespaces on a private bridge, with links that can be cut and filtered."""
 
 import contextlib
-import ctypes
 import os
 import random
 import re
@@ -10,8 +9,6 @@ import subprocess
 from dataclasses import dataclass, field
 from pathlib import Path
 
-_LIBC = ctypes.CDLL(None, use_errno=True)
-
 
 def _run(*command, is_checked=True):
     done = subprocess.run(command, capture_output=True, timeout=60, check=False)
@@ -19,20 +16,15 @@ def _run(*command, is_checked=True):
     return done.stdout.decode()
 
 
-def _enter(namespace):
-    """Move the calling thread into a namespace. `os.setns` needs Python 3.12."""
-    assert _LIBC.setns(namespace.fileno(), 0) == 0, os.strerror(ctypes.get_errno())
-
-
 @contextlib.contextmanager
 def entered(namespace_path):
     """Put the sockets and processes that this thread creates into the network namespace at that path."""
     with Path("/proc/thread-self/ns/net").open("rb") as own, Path(namespace_path).open("rb") as target:
-        _enter(target)
+        os.setns(target)
         try:
             yield
         finally:
-            _enter(own)
+            os.setns(own)
 
 
 def socket_in(namespace_path, kind=socket.SOCK_STREAM):

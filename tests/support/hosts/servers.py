@@ -6,6 +6,8 @@ import os
 import shlex
 import shutil
 import subprocess
+import sys
+import sysconfig
 import uuid
 from pathlib import Path
 
@@ -58,9 +60,15 @@ DOCKER_UNIT = "[Service]\nType=notify\nTimeoutStartSec=0\nDelegate=yes\nKillMode
 
 
 @functools.cache
-def server_wheels(lock=NODE):
+def laptop_wheels(lock=NODE):
+    return node_wheels(sysconfig.get_python_version(), ROOT / lock)
+
+
+@functools.cache
+def server_wheels(lock):
+    """Return the wheels of an earlier release, for the host's own Python."""
     script = "import sysconfig; print(sysconfig.get_python_version())"
-    return node_wheels(subprocess.check_output(["/usr/bin/python3", "-c", script], text=True).strip(), ROOT / lock)
+    return node_wheels(subprocess.check_output(["/usr/bin/python3", "-c", script], text=True).strip(), lock)
 
 
 class Server(Host):
@@ -250,7 +258,7 @@ class Laptop(Host):
 
     def environ(self):
         inherited = {name: value for name, value in super().environ().items() if name != "ORCA_NODE"}
-        own = {"PATH": f"{HOME}/.local/bin:/usr/sbin:/usr/bin", "PYTHONPATH": "/opt/macos"}
+        own = {"PATH": f"{HOME}/.local/bin:/usr/sbin:/usr/bin:{sys.base_prefix}/bin", "PYTHONPATH": "/opt/macos"}
         own["CONDA_CHANNEL_ALIAS"] = "file:///srv/mirror"
         return inherited | own
 
@@ -265,7 +273,7 @@ class Laptop(Host):
         simulate("macos", self.path("/opt/macos"))
 
         for lock in (NODE, BUILD):
-            shutil.copytree(server_wheels(lock), self.path("/srv/wheels"), dirs_exist_ok=True)
+            shutil.copytree(laptop_wheels(lock), self.path("/srv/wheels"), dirs_exist_ok=True)
         shutil.copytree(input_mirror(), self.path("/srv/mirror"))
         self.path("/etc/pip.conf").write_text(pip_conf("/srv/mirror"))
         self.path("/etc/uv").mkdir()

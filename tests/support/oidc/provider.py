@@ -18,7 +18,7 @@ from tests.support.http_client import fetch
 from tests.support.ports import free_port
 from tests.support.waiting import until
 
-PACKAGES = ("oidc-provider@9.16.1", "jose@6.2.17", "koa@3.3.0")
+PACKAGES = ("oidc-provider@9.17.0", "jose@6.3.3", "koa@3.3.1")
 AUTHORIZATION_PATH = f"/v1/sso/authorization?{urlencode({'redirect_uri': CLI_REDIRECT_URI})}"
 CLIENT_SECRET = "a secret+with%odd:characters"
 ROLES = ("admin", "deployer", "viewer")

@@ -14,7 +14,7 @@ from node.runtime.wasm.wasi_command_runner import define_host
 from tests.support.build_cache import cached, npm_installation, run
 
 HERE = Path(__file__).parent
-JCO = ("@bytecodealliance/jco@1.42.0", "@bytecodealliance/componentize-js@0.23.0")
+JCO = ("@bytecodealliance/jco@1.43.0", "@bytecodealliance/componentize-js@0.23.0")
 STANDARD_WIT = "node_modules/@bytecodealliance/jco/lib/wit/builtin/0.2.12"
 COMPONENTIZE_PY = "import sys; from componentize_py import script; sys.exit(script())"
 

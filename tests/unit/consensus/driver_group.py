@@ -35,7 +35,7 @@ class Clock:
 class Peer:
     """One node: its store, its driver while it runs, and what it was told."""
 
-    def __init__(self, group: "Group", name: str, voters: frozenset[NodeId]) -> None:
+    def __init__(self, group: Group, name: str, voters: frozenset[NodeId]) -> None:
         self.group = group
         self.node = NodeId(name)
         self.voters = voters
@@ -176,7 +176,7 @@ async def at_once(function: Callable[..., Any], *args: Any) -> Any:
 
 
 class _Wire:
-    def __init__(self, group: "Group", sender: NodeId) -> None:
+    def __init__(self, group: Group, sender: NodeId) -> None:
         self._group = group
         self._sender = sender
 

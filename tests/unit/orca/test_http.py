@@ -49,7 +49,7 @@ class Wire:
 
 
 @contextlib.asynccontextmanager
-async def connected(handler: Handler = echo, limits: HttpLimits = LIMITS) -> AsyncGenerator[Wire, None]:
+async def connected(handler: Handler = echo, limits: HttpLimits = LIMITS) -> AsyncGenerator[Wire]:
     client, server = trio.testing.memory_stream_pair()
     async with trio.open_nursery() as nursery:
         nursery.start_soon(partial(serve_http, server, handler, limits=limits, peer="test"))
@@ -122,8 +122,8 @@ async def test_client_that_never_reads_is_dropped(autojump_clock: trio.testing.M
     ended = trio.Event()
 
     @contextlib.asynccontextmanager
-    async def endless() -> AsyncGenerator[AsyncIterator[bytes], None]:
-        async def pieces() -> AsyncGenerator[bytes, None]:
+    async def endless() -> AsyncGenerator[AsyncIterator[bytes]]:
+        async def pieces() -> AsyncGenerator[bytes]:
             while True:
                 yield b"x" * 65536
 
@@ -227,8 +227,8 @@ async def test_failure_in_the_middle_of_a_stream_cuts_the_response_short() -> No
     """The missing last chunk tells the client that this is not all (RFC 9112 §8)."""
 
     @contextlib.asynccontextmanager
-    async def failing() -> AsyncGenerator[AsyncIterator[bytes], None]:
-        async def pieces() -> AsyncGenerator[bytes, None]:
+    async def failing() -> AsyncGenerator[AsyncIterator[bytes]]:
+        async def pieces() -> AsyncGenerator[bytes]:
             yield b"one"
             raise KeyError("bug")
 
@@ -297,7 +297,7 @@ class Server:
 
 
 @contextlib.asynccontextmanager
-async def client_of(serve: Callable[[trio.abc.Stream], object]) -> AsyncGenerator[tuple[HttpClient, Server], None]:
+async def client_of(serve: Callable[[trio.abc.Stream], object]) -> AsyncGenerator[tuple[HttpClient, Server]]:
     async with trio.open_nursery() as nursery:
         server = Server(nursery, serve)
         client = HttpClient(server.connect, host="x")

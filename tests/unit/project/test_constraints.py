@@ -17,7 +17,7 @@ from orca.bundle.lock import read_lock
 from orca.weights.runtime_packages import REQUIREMENTS
 from tests.lowest_versions import lowest
 from tests.support.constraints import AI as AI_PINS
-from tests.support.constraints import ALL, NODE, WITH_WHEELS, parse_pins, without
+from tests.support.constraints import ALL, NODE, parse_pins, without
 from tests.support.constraints import BUILD as BUILD_PINS
 from tests.support.paths import ROOT
 from tests.unit.project import tidy
@@ -30,7 +30,7 @@ AI: list[str] = PROJECT["project"]["optional-dependencies"]["ai"]
 EXTRAS: list[str] = [
     one for name in ("ai", "dns", "gpu", "otlp") for one in PROJECT["project"]["optional-dependencies"][name]
 ]
-NOT_EVERYWHERE = {"llama_cpp": "llama-cpp-python", "compression": "backports.zstd", "backports": "backports.zstd"}
+NOT_EVERYWHERE = {"llama_cpp": "llama-cpp-python"}
 """Who owns a module of an extra, where that is not installed."""
 
 
@@ -66,7 +66,7 @@ def test_executable_has_every_dependency_and_extra():
     for platform, extensions in lock.extensions.items():
         bundled = {pin.partition("==")[0] for pin in lock.libraries | extensions | lock.engine}
         wanted = {canonicalize_name(Requirement(text).name) for text in [*RUN, *EXTRAS]}
-        assert wanted - bundled == {"backports-zstd"}, f"{platform}: run python -m tests --constraints"
+        assert wanted <= bundled, f"{platform}: run python -m tests --constraints"
 
 
 def test_model_pins_cover_only_packages_that_a_node_lacks() -> None:
@@ -86,17 +86,10 @@ def test_every_pin_has_a_hash(path: Path) -> None:
 
 
 @pytest.mark.parametrize("path", [NODE, BUILD_PINS], ids=str)
-@pytest.mark.parametrize("python", ["3.11", "3.12", "3.13", "3.14", "3.15"])
-def test_node_the_build_and_the_checks_use_the_same_versions(path, python) -> None:
-    everything = parse_pins((ROOT / ALL).read_text(), python)
-    pins = parse_pins((ROOT / path).read_text(), python)
+def test_node_the_build_and_the_checks_use_the_same_versions(path) -> None:
+    everything = pins_of(ALL)
+    pins = pins_of(path)
     assert {name: everything.get(name) for name in pins} == pins
-
-
-def test_newest_python_gets_the_releases_that_have_wheels_for_it():
-    pins = parse_pins((ROOT / NODE).read_text(), "3.15")
-    for requirement in map(Requirement, WITH_WHEELS):
-        assert pins[requirement.name][0] in requirement.specifier
 
 
 def imported(module: tidy.Module) -> Iterator[str]:

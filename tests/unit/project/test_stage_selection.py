@@ -55,18 +55,12 @@ def test_options_select_the_length(arguments, length):
     assert f"--length={length}" in runner.pytest_command(runner.UNIT, runner.parse_arguments(arguments.split()))
 
 
-@pytest.mark.parametrize(("arguments", "is_included"), [("", False), ("--ci", False), ("--all", True)])
-def test_only_the_long_run_has_the_newest_python(arguments, is_included):
-    checks, _ = runner.select(runner.parse_arguments(arguments.split()))
-    assert [check in checks for check in (runner.NEWEST_DEMO, runner.NEWEST_UNIT)] == [is_included] * 2
-
-
 @pytest.mark.parametrize(
     ("arguments", "background"),
     [
         ("", ["format", "lint", "javascript", "types", "imports", "simulation"]),
         ("--ci", ["format", "lint", "javascript", "types", "imports", "simulation"]),
-        ("--nightly", ["format", "lint", "javascript", "types", "imports", "simulation", "newest-unit", "unit"]),
+        ("--nightly", ["format", "lint", "javascript", "types", "imports", "simulation", "unit"]),
         ("--only lint --only process", []),
     ],
 )

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
-from typing import Final, TypeAlias
+from typing import Final
 
 import msgspec
 import trio
@@ -23,8 +23,8 @@ CACHE_S: Final = 3.0
 SERVICES_MAX: Final = 200
 """The services in one request, which bounds the response. The next evaluation asks for those that are left."""
 
-_Request: TypeAlias = tuple[ServiceId, ...]
-_Response: TypeAlias = dict[ServiceId, RecentRequests]
+type _Request = tuple[ServiceId, ...]
+type _Response = dict[ServiceId, RecentRequests]
 _read_request: Final = reader(msgspec.msgpack.Decoder(_Request), "traffic request")
 _read_response: Final = reader(msgspec.msgpack.Decoder(_Response), "traffic response")
 

@@ -110,7 +110,7 @@ async def fetch_state(
     )
 
 
-async def _chunks(path: trio.Path) -> AsyncGenerator[bytes, None]:
+async def _chunks(path: trio.Path) -> AsyncGenerator[bytes]:
     async with await path.open("rb") as file:
         while piece := await file.read(CHUNK_BYTES):
             yield piece

@@ -3,7 +3,7 @@
 import math
 from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime
-from typing import Final, TypeVar
+from typing import Final
 from urllib.parse import parse_qsl, urlencode
 
 import msgspec
@@ -14,7 +14,6 @@ from orca.backup_times import format_end, format_time
 from orca.errors import ConflictError, NotAvailableError, NotFoundError
 from orca.model.units import WallMs
 
-T = TypeVar("T")
 VOLUME, IMAGE = "volume", "image"
 STATE_FILE: Final = "cluster.age"
 
@@ -130,7 +129,7 @@ def _tag(label: str, value: msgspec.Struct) -> str:
     return f"{label}?{urlencode(fields, safe='/:@')}"
 
 
-def _read(snapshot: ResticSnapshot, label: str, kind: type[T]) -> Iterator[T]:
+def _read[T](snapshot: ResticSnapshot, label: str, kind: type[T]) -> Iterator[T]:
     for tag in snapshot.tags or ():
         if tag.startswith(f"{label}?"):
             try:

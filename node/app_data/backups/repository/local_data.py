@@ -43,15 +43,13 @@ if TYPE_CHECKING:
 class TrialRunner(Protocol):
     """Runs a service on restored data, to verify a backup."""
 
-    async def run(self, docker: "DockerRuntime", request: RunTrial, chunks: AsyncIterator[bytes], /) -> Result:
+    async def run(self, docker: DockerRuntime, request: RunTrial, chunks: AsyncIterator[bytes], /) -> Result:
         """Run one trial on the archives in `chunks`."""
 
-    def replay(
-        self, docker: "DockerRuntime", replay: Replay, chunks: AsyncIterator[bytes], /
-    ) -> AsyncGenerator[bytes, None]:
+    def replay(self, docker: DockerRuntime, replay: Replay, chunks: AsyncIterator[bytes], /) -> AsyncGenerator[bytes]:
         """Yield the archive of the volume that results from `replay`."""
 
-    async def remove_leftovers(self, docker: "DockerRuntime", /) -> None:
+    async def remove_leftovers(self, docker: DockerRuntime, /) -> None:
         """Remove what the trials of an earlier daemon left."""
 
 
@@ -65,7 +63,7 @@ class LocalData:
     state: Callable[[], ClusterState]
     fence: Callable[[], Awaitable[None]]
     volumes: VolumeBackups
-    docker: "DockerRuntime | None"
+    docker: DockerRuntime | None
     reads: VolumeReads
     servers: LocalServers
     trials: TrialRunner
@@ -114,7 +112,7 @@ class LocalData:
                     old_node=request.source,
                 )
 
-    async def _while_wanted(self, request: WriteVolume, pieces: AsyncIterator[bytes]) -> AsyncGenerator[bytes, None]:
+    async def _while_wanted(self, request: WriteVolume, pieces: AsyncIterator[bytes]) -> AsyncGenerator[bytes]:
         """A runner that has hung may send its data long after another has finished the restore."""
         async for piece in pieces:
             yield piece
@@ -124,7 +122,7 @@ class LocalData:
                 raise ConflictError("the restore has ended or advanced meanwhile")
 
     @property
-    def _engine(self) -> "DockerRuntime":
+    def _engine(self) -> DockerRuntime:
         if self.docker is None:
             raise RuntimeUnavailableError("Docker is disabled on the node")
         return self.docker

@@ -5,7 +5,7 @@ A request is followed by its input and answered with its output and a result. An
 
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from contextlib import aclosing
-from typing import Final, TypeAlias
+from typing import Final
 
 import msgspec
 import trio
@@ -133,7 +133,7 @@ class Result(_Message, frozen=True):
     continues: bool = False
 
 
-Request: TypeAlias = (
+type Request = (
     ReadVolume
     | PrepareVolume
     | WriteVolume
@@ -145,8 +145,8 @@ Request: TypeAlias = (
     | ReadWal
     | ReleaseWal
 )
-Handle: TypeAlias = Callable[[Request, AsyncIterator[bytes], Send], Awaitable[Result]]
-Produce: TypeAlias = Callable[[Send], Awaitable[None]]
+type Handle = Callable[[Request, AsyncIterator[bytes], Send], Awaitable[Result]]
+type Produce = Callable[[Send], Awaitable[None]]
 read_request: Final = reader(msgspec.msgpack.Decoder(tuple[LogIndex, Request]), "backup request")
 read_result: Final = reader(msgspec.msgpack.Decoder(Result), "backup result")
 
@@ -233,6 +233,6 @@ def _sender(frames: FrameStream) -> Send:
     return send
 
 
-async def _received(frames: FrameStream) -> AsyncGenerator[bytes, None]:
+async def _received(frames: FrameStream) -> AsyncGenerator[bytes]:
     while piece := await frames.receive():
         yield piece

@@ -8,7 +8,7 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Itera
 from contextlib import ExitStack, asynccontextmanager, contextmanager, suppress
 from functools import partial
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 import trio
@@ -21,7 +21,6 @@ from orca.errors import UNREADABLE, ConflictError, ForbiddenError, NotAvailableE
 from orca.model.backup_repository import RepositoryAccess
 from orca.repository_address import check_access, parse_repository
 
-T = TypeVar("T")
 Send = Callable[[bytes], Awaitable[None]]
 OPEN_S: Final = 60.0
 """restic itself retries an unreachable server for up to 15 minutes."""
@@ -97,7 +96,7 @@ class Restic:
         output = await self._output("list", "snapshots", "--no-lock", timeout_s=3 * OPEN_S)
         return set(output.decode(errors="replace").split())
 
-    async def store(self, tags: Iterable[str], produce: Callable[[Send], Awaitable[T]]) -> tuple[T, int]:
+    async def store[T](self, tags: Iterable[str], produce: Callable[[Send], Awaitable[T]]) -> tuple[T, int]:
         """Store what `produce` sends. Return its result and the bytes that were new."""
         arguments = (*_backup(tags), "--stdin", "--stdin-filename", _FILE)
 
@@ -152,7 +151,7 @@ class Restic:
             if left:
                 raise NotAvailableError(f"restic could not delete snapshot {left[0][:8]} from {self.access.url}")
 
-    async def _unlocking(self, attempt: Callable[[], Awaitable[T]]) -> T:
+    async def _unlocking[T](self, attempt: Callable[[], Awaitable[T]]) -> T:
         """`unlock` removes only the locks of dead local processes and those not refreshed for 30 minutes."""
         try:
             return await attempt()
@@ -169,7 +168,7 @@ class Restic:
     @asynccontextmanager
     async def _start(
         self, arguments: Sequence[str], stall_s: float = STALL_S, cwd: Path | None = None
-    ) -> AsyncGenerator["_Child", None]:
+    ) -> AsyncGenerator[_Child]:
         access = self.access
         env = {name: value for name, value in os.environ.items() if name.upper() in _INHERITED}
         env |= {name: value for name, value in access.credentials.items() if name.startswith("AWS_")}
@@ -252,7 +251,7 @@ class _Child:
         await self.finish(collect)
         return bytes(self.printed)
 
-    async def _in_time(self, step: Callable[[], Awaitable[T]]) -> T:
+    async def _in_time[T](self, step: Callable[[], Awaitable[T]]) -> T:
         with trio.move_on_after(self._stall_s):
             return await step()
         raise NotAvailableError(f"{self._access.url} did not respond within {self._stall_s:g} s: {self._reason()}")
@@ -308,7 +307,7 @@ def _summary(output: bytes) -> _Summary:
     return _decoded(next((one for one in output.splitlines() if b'"summary"' in one), b""), _Summary)
 
 
-def _decoded(output: bytes, kind: type[T]) -> T:
+def _decoded[T](output: bytes, kind: type[T]) -> T:
     try:
         return msgspec.json.decode(output, type=kind)
     except UNREADABLE as error:

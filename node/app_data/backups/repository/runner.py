@@ -90,7 +90,7 @@ class RepositoryRunner:
         return [record.id for record in records if record is not None and record.role is NodeRole.MEMBER]
 
     @asynccontextmanager
-    async def session(self) -> AsyncGenerator[RepositorySession, None]:
+    async def session(self) -> AsyncGenerator[RepositorySession]:
         """Wait for this node's other work, and become the runner if the repository opens from here."""
         async with self.turn:
             await self.catch_up()

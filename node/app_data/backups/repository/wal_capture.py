@@ -4,7 +4,7 @@ import hashlib
 from collections.abc import AsyncGenerator
 from contextlib import aclosing, suppress
 from dataclasses import dataclass
-from typing import Annotated, Final, TypeAlias
+from typing import Annotated, Final
 
 import msgspec
 from msgspec.structs import replace
@@ -87,7 +87,7 @@ printf .
 
 _SEGMENTS_MAX: Final = 20_000
 """What fits on a command line. A longer backlog counts as a gap."""
-_Lsn: TypeAlias = Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)]
+type _Lsn = Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)]
 
 
 class ServerReport(msgspec.Struct, frozen=True, kw_only=True):
@@ -191,7 +191,7 @@ class WalSource:
                     break
         return left == -1
 
-    def _output(self, mark: Mark, start: int, end: int) -> AsyncGenerator[bytes, None]:
+    def _output(self, mark: Mark, start: int, end: int) -> AsyncGenerator[bytes]:
         words = (str(field) for span in mark.spans(start, end) for field in span)
         return script_output(self.open_exec, "reading pg_wal", _READ, *words)
 

@@ -109,7 +109,7 @@ mv postgresql.auto.kept postgresql.auto.conf && rm -rf backup_label.old postmast
 """
 
 
-async def wal_tar(replay: Replay, pieces: AsyncIterator[bytes]) -> AsyncGenerator[bytes, None]:
+async def wal_tar(replay: Replay, pieces: AsyncIterator[bytes]) -> AsyncGenerator[bytes]:
     """Turn the WAL of `replay` into a volume's archive of whole segments. Raises NotAvailableError if it is short."""
     mark, rest = replay.mark, b""
     yield _header(FILES, None)

@@ -76,7 +76,7 @@ class WalShipper:
         return self.tracks[key]
 
     @asynccontextmanager
-    async def paused(self) -> AsyncGenerator[None, None]:
+    async def paused(self) -> AsyncGenerator[None]:
         """Hold back uploads, for work that needs restic's exclusive lock. The caller has the runner's turn."""
         async with AsyncExitStack() as stack:
             for _ in range(UPLOADS_MAX):

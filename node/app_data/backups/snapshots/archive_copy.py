@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from pathlib import Path
 from tempfile import TemporaryFile
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TYPE_CHECKING
 
 import trio
 
@@ -19,7 +19,7 @@ from orca.errors import NotAvailableError
 if TYPE_CHECKING:
     from orca.backup import Sink
 
-ReadArchive: TypeAlias = Callable[[], AbstractAsyncContextManager[AsyncIterator[bytes]]]
+type ReadArchive = Callable[[], AbstractAsyncContextManager[AsyncIterator[bytes]]]
 
 
 class ArchiveCopy:
@@ -88,12 +88,12 @@ class ArchiveCopy:
         self._spool.truncate(None if self._is_spooled else 0)
         return digest.digest()
 
-    def _write_spool(self, sink: "Sink") -> None:
+    def _write_spool(self, sink: Sink) -> None:
         self._spool.seek(0)
         while chunk := self._spool.read(CHUNK_BYTES):
             sink.write(chunk)
 
-    def _write_live(self, chunks: AsyncIterator[bytes], sink: "Sink") -> None:
+    def _write_live(self, chunks: AsyncIterator[bytes], sink: Sink) -> None:
         digest = hashlib.sha256()
 
         def write(chunk: bytes) -> None:

@@ -7,7 +7,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, 
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, ExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import trio
 
@@ -29,7 +29,7 @@ from orca.model.units import WallMs
 if TYPE_CHECKING:
     from node.runtime.docker.volume.paths import ContainerMount
 
-VolumeCopy: TypeAlias = FileCopy | ArchiveCopy
+type VolumeCopy = FileCopy | ArchiveCopy
 _GUARD_S: Final = PAUSE_S_MAX + 5
 _BETWEEN_PASSES_S: Final = 0.01
 
@@ -37,8 +37,8 @@ _BETWEEN_PASSES_S: Final = 0.01
 class Containers(NamedTuple):
     """The engine's running containers. `paused` takes a name, the containers and a limit, like `WriterPause.paused`."""
 
-    mounts: Callable[[], Awaitable[list["ContainerMount"]]]
-    paused: Callable[[str, Sequence["ContainerMount"], float], AbstractAsyncContextManager[None]]
+    mounts: Callable[[], Awaitable[list[ContainerMount]]]
+    paused: Callable[[str, Sequence[ContainerMount], float], AbstractAsyncContextManager[None]]
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -102,7 +102,7 @@ class Snapshots:
         if self.pool is not None:
             await self.pool.check_current(volume)
 
-    async def _take_in_pool(self, attempt: "_Attempt") -> list[VolumeSnapshot]:
+    async def _take_in_pool(self, attempt: _Attempt) -> list[VolumeSnapshot]:
         """Return nothing unless one snapshot has all the volumes. It is repeated if it shows that a lock is needed."""
         snapshots = await self._pool_snapshots(attempt, ())
         needs_lock = [
@@ -114,7 +114,7 @@ class Snapshots:
             snapshot.copy.close()
         return await self._pool_snapshots(attempt, needs_lock)
 
-    async def _pool_snapshots(self, attempt: "_Attempt", needs_lock: Sequence[Source]) -> list[VolumeSnapshot]:
+    async def _pool_snapshots(self, attempt: _Attempt, needs_lock: Sequence[Source]) -> list[VolumeSnapshot]:
         sources = attempt.sources
         places = {source.id: source.place.directory for source in sources if source.place.directory is not None}
         if self.pool is None or len(places) < len(sources):
@@ -152,7 +152,7 @@ class Snapshots:
             on_failure.pop_all()
             return snapshots
 
-    async def _take(self, attempt: "_Attempt", on_failure: ExitStack) -> list[VolumeSnapshot]:
+    async def _take(self, attempt: _Attempt, on_failure: ExitStack) -> list[VolumeSnapshot]:
         usage = await trio.to_thread.run_sync(shutil.disk_usage, self.directory or tempfile.gettempdir())
         budget = DiskBudget(usage.free // 2, reserved_bytes=usage.free // 8)
         for source in attempt.sources:
@@ -213,7 +213,7 @@ class _Attempt:
     def _has_room(self) -> bool:
         return not any(copy.problem for copy in self.copies)
 
-    async def writers(self, sources: Sequence[Source]) -> list["ContainerMount"]:
+    async def writers(self, sources: Sequence[Source]) -> list[ContainerMount]:
         """Return the writable mounts of the volumes, and of directories in them."""
         places = [source.place for source in sources if source.place.mount_sources]
         mounts = await self.containers.mounts() if self.containers is not None and places else []
@@ -221,7 +221,7 @@ class _Attempt:
         return [mount for mount in mounts if mount.is_writable and any(is_inside(mount.source, name) for name in names)]
 
     @asynccontextmanager
-    async def writers_paused(self) -> AsyncGenerator[None, None]:
+    async def writers_paused(self) -> AsyncGenerator[None]:
         """Pause the writers during the block, as far as that is possible."""
         async with AsyncExitStack() as pause:
             pausable, began = self._pausable(await self.writers(self.sources)), trio.current_time()
@@ -232,7 +232,7 @@ class _Attempt:
                     pause.callback(lambda: self.pauses_s.append(trio.current_time() - began))
             yield
 
-    def _pausable(self, writers: Sequence["ContainerMount"]) -> list["ContainerMount"]:
+    def _pausable(self, writers: Sequence[ContainerMount]) -> list[ContainerMount]:
         return [mount for mount in writers if mount.allocation is not None and mount.allocation not in self.unpausable]
 
     def _why_not_paused(self, pass_s: float, *, has_pausable: bool) -> str:
@@ -273,7 +273,7 @@ class _Attempt:
         self.pauses_s.append(trio.current_time() - began)
         return failure
 
-    async def _is_still(self, paused: Sequence["ContainerMount"]) -> bool:
+    async def _is_still(self, paused: Sequence[ContainerMount]) -> bool:
         """A container that still runs may write to mapped pages, which only another comparison shows."""
         if any(mount not in paused for mount in await self.writers(self.sources)):
             return not await self._refresh()

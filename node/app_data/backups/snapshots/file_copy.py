@@ -150,7 +150,7 @@ class FileCopy:
             summary.add(state.header(name), head)
         return summary
 
-    def _write(self, sink: "Sink") -> None:
+    def _write(self, sink: Sink) -> None:
         missing = set[str]()
         for name, state in self._listing.items():
             entry = state.header(name)

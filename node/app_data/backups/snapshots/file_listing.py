@@ -7,7 +7,7 @@ import tarfile
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 import trio
 
@@ -34,7 +34,7 @@ class FileState(NamedTuple):
     link: str = ""
 
     @classmethod
-    def of(cls, status: os.stat_result, link: str = "") -> "FileState":
+    def of(cls, status: os.stat_result, link: str = "") -> FileState:
         """Return the parts of a status that reading does not change."""
         return cls(
             *(status.st_mode, status.st_uid, status.st_gid, status.st_size, int(status.st_mtime)),
@@ -58,7 +58,7 @@ class FileState(NamedTuple):
         return entry
 
 
-Listing: TypeAlias = dict[str, FileState]
+type Listing = dict[str, FileState]
 """Entries by their names in the archive, parents first."""
 
 

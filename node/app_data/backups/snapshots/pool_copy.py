@@ -3,7 +3,7 @@
 from collections.abc import Callable, Mapping
 from contextlib import AbstractAsyncContextManager
 from pathlib import Path
-from typing import Protocol, TypeAlias
+from typing import Protocol
 
 import trio
 
@@ -11,7 +11,7 @@ from node.app_data.backups.snapshots.disk_budget import DiskBudget
 from node.app_data.backups.snapshots.file_copy import FileCopy
 from node.app_data.backups.snapshots.file_listing import list_files
 
-Paused: TypeAlias = Callable[[], AbstractAsyncContextManager[None]]
+type Paused = Callable[[], AbstractAsyncContextManager[None]]
 """Holds the writers still. Otherwise a snapshot can have a synced row, but not the unsynced file written before it."""
 
 

@@ -229,7 +229,7 @@ def _read(file: int, offset: int, length: int) -> bytes:
 
 
 @contextmanager
-def _opened(path: bytes) -> Generator[int, None, None]:
+def _opened(path: bytes) -> Generator[int]:
     descriptor = os.open(path, os.O_RDONLY | os.O_NOFOLLOW)
     try:
         yield descriptor

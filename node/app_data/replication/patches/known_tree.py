@@ -3,16 +3,16 @@
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from itertools import islice
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from node.app_data.pool.tree_search import ANY, LAST_INODE, TOP_DIRECTORY, ItemType, Key, search
 from node.app_data.replication.patches.limits import ITEMS_MAX, Budget
 
-Items: TypeAlias = dict[int, bytes]
+type Items = dict[int, bytes]
 """Items of one inode and type, by their offset."""
-Edits: TypeAlias = dict[tuple[int, ItemType], dict[int, bytes | None]]
+type Edits = dict[tuple[int, ItemType], dict[int, bytes | None]]
 """For each inode and type, the items that differ from the snapshot's. None stands for one that was deleted."""
-Span: TypeAlias = tuple[int, int]
+type Span = tuple[int, int]
 """The first and the last offset of a range."""
 EVERYTHING: Span = (0, ANY)
 

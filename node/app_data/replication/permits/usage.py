@@ -2,14 +2,14 @@
 
 import time
 from collections.abc import Callable
-from typing import Final, TypeAlias
+from typing import Final
 
 from node.app_data.replication.permits.permit import Permit
 from orca.model.failover import WriteHold
 
-HasChanged: TypeAlias = Callable[[Permit], bool | None]
+type HasChanged = Callable[[Permit], bool | None]
 """See `ExactCheck.has_changed`."""
-Renew: TypeAlias = Callable[[WriteHold], None]
+type Renew = Callable[[WriteHold], None]
 """Asks for a longer lease, without waiting for it."""
 
 RENEW_BEFORE_S: Final = 0.45

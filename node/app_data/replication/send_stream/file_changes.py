@@ -190,7 +190,7 @@ def _remove_xattr(path: bytes, name: bytes) -> None:
 
 
 @contextmanager
-def _opened_file(path: bytes, access: int) -> Generator[int, None, None]:
+def _opened_file(path: bytes, access: int) -> Generator[int]:
     """Open a regular file. Anything else could be a device of this host, which an app's volume may contain."""
     if not stat.S_ISREG(os.lstat(path).st_mode):
         raise OSError(errno.EINVAL, "it is not a regular file", path)

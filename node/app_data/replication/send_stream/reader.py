@@ -3,7 +3,7 @@
 import subprocess
 from collections.abc import Awaitable, Callable
 from pathlib import Path
-from typing import Final, TypeAlias
+from typing import Final
 
 import trio
 
@@ -18,7 +18,7 @@ from orca.errors import ConflictError
 CHUNK_BYTES: Final = 192 * 1024
 """Each chunk is copied several times on its way. For a larger one, `malloc` would get new pages for every copy."""
 
-Send: TypeAlias = Callable[[bytes], Awaitable[None]]
+type Send = Callable[[bytes], Awaitable[None]]
 
 
 async def send_extended_stream(snapshot: Path, parent: Path | None, live: Path, send: Send) -> None:

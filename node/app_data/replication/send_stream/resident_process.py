@@ -52,7 +52,7 @@ class ResidentProcess:
             await self._stop()
 
     @asynccontextmanager
-    async def using(self) -> AsyncGenerator[Pipes, None]:
+    async def using(self) -> AsyncGenerator[Pipes]:
         """Yield the pipes of the process, after starting it if needed. Raises ConflictError."""
         async with self._lock:
             try:

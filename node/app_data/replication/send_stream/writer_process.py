@@ -106,7 +106,7 @@ def _search_snapshots(uuid: bytes) -> Path:
 
 
 @contextmanager
-def _confined_to(directory: str) -> Generator[None, None, None]:
+def _confined_to(directory: str) -> Generator[None]:
     """Keep every path inside `directory`, whatever links the app has made.
 
     Between streams the process leaves it again, or the pool could not be unmounted.

@@ -2,7 +2,7 @@
 
 import math
 from collections.abc import Iterable
-from typing import Final, TypeAlias
+from typing import Final
 
 import msgspec
 
@@ -21,7 +21,7 @@ class Waits(msgspec.Struct):
     longest_s: float = 0.0
     failures: int = 0
 
-    def add(self, other: "Waits") -> None:
+    def add(self, other: Waits) -> None:
         """Count the waits of `other` too."""
         for bucket, count in other.buckets.items():
             self.buckets[bucket] = self.buckets.get(bucket, 0) + count
@@ -48,7 +48,7 @@ class Waits(msgspec.Struct):
         )
 
 
-WaitsByService: TypeAlias = dict[ServiceId, Waits]
+type WaitsByService = dict[ServiceId, Waits]
 
 
 def add_up(reports: Iterable[WaitsByService]) -> WaitsByService:

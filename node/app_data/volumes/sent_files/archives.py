@@ -39,7 +39,7 @@ class Archives:
         file = self._directory_of(place) / self._blobs.path(blob).name
         try:
             return await trio.to_thread.run_sync(lambda: decode_manifest(file.read_bytes()))
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return await self.manifest(blob)
 
     def keep(self, place: str, manifests: dict[BlobDigest, Manifest]) -> None:
@@ -59,7 +59,7 @@ class Archives:
                 file.unlink()
 
     @contextmanager
-    def contents(self, blobs: Iterable[BlobDigest]) -> Generator[OpenContent, None, None]:
+    def contents(self, blobs: Iterable[BlobDigest]) -> Generator[OpenContent]:
         """Open `blobs`, which are on this node. Blocks, and raises OSError or BadZipFile."""
         with ExitStack() as stack:
             archives = [stack.enter_context(zipfile.ZipFile(self._blobs.path(blob))) for blob in blobs]

@@ -2,7 +2,7 @@
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from consensus.state.volume_groups import is_inside
 from orca.model.sources.sent_files import Manifest, SentFile, is_in
@@ -14,7 +14,7 @@ class Obstacle(NamedTuple):
     files: tuple[bytes, ...]
 
 
-Found: TypeAlias = SentFile | Obstacle | None
+type Found = SentFile | Obstacle | None
 
 
 @dataclass

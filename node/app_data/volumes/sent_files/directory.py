@@ -31,7 +31,7 @@ OpenContent = Callable[[bytes], IO[bytes]]
 
 
 @contextmanager
-def opened(path: Path, flags: int = os.O_RDONLY) -> Generator[int, None, None]:
+def opened(path: Path, flags: int = os.O_RDONLY) -> Generator[int]:
     """Yield a descriptor of the file or directory at `path`, which has no links."""
     with Directory(path.parent) as parent:
         descriptor = os.open(path.name, flags | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_NOCTTY, dir_fd=parent.descriptor)
@@ -58,7 +58,7 @@ class SentDirectory:
                 return self._inspect_entry(path, parent.pinned / self._full(path).name)
         except FileNotFoundError:
             return None
-        except (NotADirectoryError, safe_paths.UntrustedLinkError):
+        except NotADirectoryError, safe_paths.UntrustedLinkError:
             parts = path.split(b"/")
             above = (b"/".join(parts[:length]) for length in range(len(parts)))
             return Obstacle((next((step for step in above if not _is_directory(self._full(step))), path),))

@@ -38,7 +38,7 @@ def read_marker(path: Path, place: str) -> Marker | None:
     try:
         with opened(path) as descriptor:
             marker = msgspec.json.decode(os.getxattr(descriptor, MARKER_ATTRIBUTE), type=Marker)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     return _with_places(marker, lambda relative: posixpath.normpath(f"{place}/{relative}"))
 

@@ -23,7 +23,7 @@ class FileList(msgspec.Struct, frozen=True, kw_only=True):
     names: tuple[str, ...] = ()
 
     @classmethod
-    def of(cls, paths: Collection[bytes]) -> "FileList":
+    def of(cls, paths: Collection[bytes]) -> FileList:
         """Return the list of `paths`."""
         names = tuple(path.decode(errors="replace") for path in sorted(paths)[:_NAMES_SHOWN])
         return cls(count=len(paths), names=names)

@@ -7,7 +7,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, ParamSpec, TypeVar
+from typing import TYPE_CHECKING
 
 import trio
 
@@ -33,9 +33,6 @@ from orca.safe_paths import Directory
 if TYPE_CHECKING:
     from node.runtime.docker.volume.paths import ContainerMount, DockerVolume, DockerVolumePaths
 
-P = ParamSpec("P")
-T = TypeVar("T")
-
 
 @dataclass(frozen=True)
 class LocalVolume:
@@ -44,7 +41,7 @@ class LocalVolume:
     ref: VolumeRef
     storage: Storage
     directory: VolumeDirectory
-    docker: "DockerVolume | None" = None
+    docker: DockerVolume | None = None
 
     @property
     def is_accessible(self) -> bool:
@@ -52,7 +49,7 @@ class LocalVolume:
         return self.docker is None or (self.docker.is_plain and os.access(self.directory.path.parent, os.W_OK))
 
 
-async def on_disk(call: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
+async def on_disk[**P, T](call: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
     """Run a blocking file operation to its end, even if cancelled. Raises ConflictError."""
     try:
         return await trio.to_thread.run_sync(partial(call, *args, **kwargs))
@@ -83,7 +80,7 @@ class LocalVolumes:
 
     def __init__(
         self,
-        docker: "DockerVolumePaths | None",
+        docker: DockerVolumePaths | None,
         wasm_dir: Path,
         data: Mapping[RuntimeKind, VolumeData],
         state: Callable[[], ClusterState],
@@ -151,7 +148,7 @@ class LocalVolumes:
                 return False
         return is_same_volume(recorded, found)
 
-    async def users(self, volumes: Iterable[LocalVolume]) -> list["ContainerMount"]:
+    async def users(self, volumes: Iterable[LocalVolume]) -> list[ContainerMount]:
         """Return the mounts of running containers that lie in one of `volumes`."""
         volumes = [one for one in volumes if one.storage is not Storage.WASM]
         try:
@@ -203,5 +200,5 @@ def _split(ref: VolumeRef) -> tuple[ProjectName, str]:
     return ProjectName(project), name
 
 
-async def _of_docker(ref: VolumeRef, volume: "DockerVolume") -> LocalVolume:
+async def _of_docker(ref: VolumeRef, volume: DockerVolume) -> LocalVolume:
     return LocalVolume(ref, Storage.DOCKER, await on_disk(VolumeDirectory, volume.mountpoint, must_exist=True), volume)

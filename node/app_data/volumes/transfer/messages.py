@@ -1,7 +1,7 @@
 """The requests that the target of a transfer sends to its source on one mesh stream, and their responses."""
 
 import enum
-from typing import Final, TypeAlias
+from typing import Final
 
 import msgspec
 
@@ -82,7 +82,7 @@ class Done(_Message, frozen=True, kw_only=True):
     sparse_parts: tuple[int, ...] = ()
 
 
-Request: TypeAlias = Open | Flush | ListChanged | Rsync | Freeze | Thaw
+type Request = Open | Flush | ListChanged | Rsync | Freeze | Thaw
 read_request: Final = reader(msgspec.msgpack.Decoder(Request), "volume transfer request")
 read_opened: Final = reader(msgspec.msgpack.Decoder(Opened), "volume transfer response")
 read_done: Final = reader(msgspec.msgpack.Decoder(Done), "volume transfer response")

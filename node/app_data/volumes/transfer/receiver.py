@@ -177,7 +177,7 @@ class Receiver:
 
 
 @asynccontextmanager
-async def open_receiver(context: TransferContext, transfer: Transfer) -> AsyncGenerator[Receiver, None]:
+async def open_receiver(context: TransferContext, transfer: Transfer) -> AsyncGenerator[Receiver]:
     """Connect to the source. Raises OrcaError."""
     request = Open(transfer=transfer.id, rsync_version=await rsync.installed_version())
     async with context.mesh.connect(transfer.source, Purpose.VOLUME) as frames:

@@ -234,5 +234,5 @@ class Sender:
             if is_gone or (not part.file and await on_disk(volume.directory.identity) != part.identity):
                 raise ConflictError(f"volume {volume.ref.label} was replaced during the transfer")
 
-    async def _writers(self, session: _Session) -> "list[ContainerMount]":
+    async def _writers(self, session: _Session) -> list[ContainerMount]:
         return [one for one in await self._context.volumes.users(session.volumes) if one.is_writable]

@@ -32,9 +32,7 @@ class WriterPause:
             await self._resume(note)
 
     @asynccontextmanager
-    async def paused(
-        self, transfer: str, writers: Sequence["ContainerMount"], limit_s: float
-    ) -> AsyncGenerator[None, None]:
+    async def paused(self, transfer: str, writers: Sequence[ContainerMount], limit_s: float) -> AsyncGenerator[None]:
         """Keep `writers` paused during the block. Raises ConflictError afterwards if they ran before it ended."""
         from node.runtime.docker import pause_guard  # its package is slow to import
 

@@ -2,12 +2,12 @@
 
 from collections.abc import Callable, Iterable
 from ipaddress import ip_address
-from typing import Final, NamedTuple, Protocol, TypeAlias
+from typing import Final, NamedTuple, Protocol
 
 from node.ingress.managed_dns.messages import RecordChange, RecordSet
 
 TIMEOUT_S: Final = 10.0
-Steps: TypeAlias = Iterable[Callable[[], object]]
+type Steps = Iterable[Callable[[], object]]
 
 
 class PendingAction(NamedTuple):

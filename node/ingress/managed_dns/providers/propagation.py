@@ -51,7 +51,7 @@ def _lookup(records: Sequence[RecordSet], name: str, kind: str) -> list[str]:
 def _has_text(host: str, port: int, text: AwaitText) -> bool | None:
     try:
         response, _ = dns.query.udp_with_fallback(dns.message.make_query(text.name, "TXT"), host, 2, port)
-    except (OSError, EOFError, dns.exception.DNSException):
+    except OSError, EOFError, dns.exception.DNSException:
         return None
     if not response.flags & dns.flags.AA:
         return None

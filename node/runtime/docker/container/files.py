@@ -48,7 +48,7 @@ class ContainerFiles:
         return ReplicaPath(kind=ReplicaPathKind.DIRECTORY if stat.mode & _GO_DIRECTORY else ReplicaPathKind.FILE)
 
     @asynccontextmanager
-    async def read(self, allocation: AllocationId, path: str) -> AsyncGenerator[AsyncIterator[bytes], None]:
+    async def read(self, allocation: AllocationId, path: str) -> AsyncGenerator[AsyncIterator[bytes]]:
         """Stream `path` as a tar archive whose top-level entry has its base name."""
         try:
             async with (
@@ -73,7 +73,7 @@ class ContainerFiles:
         return self._engine.target(f"/containers/{self._find(allocation).container}/archive", {"path": path, **query})
 
 
-async def _chunks(exchange: Exchange, path: str) -> AsyncGenerator[bytes, None]:
+async def _chunks(exchange: Exchange, path: str) -> AsyncGenerator[bytes]:
     while True:
         with deadline(SILENCE_MAX_S, f"Docker sent no data for {path}"):
             chunk = await exchange.receive()

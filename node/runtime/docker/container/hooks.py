@@ -45,7 +45,7 @@ async def _run(calls: SdkPool, record: Record, hook: Hook) -> int:
         await trio.sleep(POLL_S)
 
 
-def _start(container: str, hook: Hook, client: "docker.APIClient") -> str:
+def _start(container: str, hook: Hook, client: docker.APIClient) -> str:
     made = client.exec_create(
         container,
         list(hook.command),

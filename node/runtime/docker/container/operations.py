@@ -34,7 +34,7 @@ _last_config: dict[str, dict[str, Any]] = {}
 
 
 def create(
-    client: "docker.APIClient", workload: Workload, body: dict[str, Any], endpoints: dict[str, dict[str, Any]]
+    client: docker.APIClient, workload: Workload, body: dict[str, Any], endpoints: dict[str, dict[str, Any]]
 ) -> tuple[str, list[str]]:
     """Create the container and connect it to the networks in `endpoints`. Return its ID and the engine's warnings.
 
@@ -66,7 +66,7 @@ def create(
     return container, made.get("Warnings") or []
 
 
-def _has_own_init(client: "docker.APIClient", body: dict[str, Any]) -> bool:
+def _has_own_init(client: docker.APIClient, body: dict[str, Any]) -> bool:
     """Return whether the container starts an init system, such as s6-overlay, which runs only as PID 1."""
     image: dict[str, Any] = {}
     if "Entrypoint" not in body:
@@ -75,7 +75,7 @@ def _has_own_init(client: "docker.APIClient", body: dict[str, Any]) -> bool:
     return posixpath.basename(command[0]) in INIT_PROGRAMS
 
 
-def _image_config(client: "docker.APIClient", image: str) -> dict[str, Any]:
+def _image_config(client: docker.APIClient, image: str) -> dict[str, Any]:
     config = _last_config.get(image) or client.inspect_image(image).get("Config") or {}  # type: ignore[no-untyped-call]
     if image.startswith("sha256:"):
         _last_config.clear()
@@ -83,7 +83,7 @@ def _image_config(client: "docker.APIClient", image: str) -> dict[str, Any]:
     return config
 
 
-def _connect(client: "docker.APIClient", container: str, network: str, endpoint: dict[str, Any]) -> None:
+def _connect(client: docker.APIClient, container: str, network: str, endpoint: dict[str, Any]) -> None:
     addresses = endpoint.get("IPAMConfig") or {}
     client.connect_container_to_network(
         container,
@@ -98,7 +98,7 @@ def _connect(client: "docker.APIClient", container: str, network: str, endpoint:
     )
 
 
-def remove(client: "docker.APIClient", known: str | None, labels: list[str]) -> None:
+def remove(client: docker.APIClient, known: str | None, labels: list[str]) -> None:
     """Kill and remove the container `known`, or else all that match `labels`. Missing ones are ignored."""
     import docker.errors
 
@@ -117,7 +117,7 @@ def remove(client: "docker.APIClient", known: str | None, labels: list[str]) -> 
                 break
 
 
-def set_addresses(client: "docker.APIClient", container: str, endpoints: dict[str, dict[str, Any]]) -> None:
+def set_addresses(client: docker.APIClient, container: str, endpoints: dict[str, dict[str, Any]]) -> None:
     """Connect a stopped container again wherever it lacks the network or the static address of `endpoints`."""
     inspected = client.inspect_container(container)
     if inspected["State"].get("Running"):
@@ -133,7 +133,7 @@ def _static_address(endpoint: dict[str, Any]) -> str:
     return str((endpoint.get("IPAMConfig") or {}).get("IPv4Address") or "")
 
 
-def reconnect(client: "docker.APIClient", container: str, networks: tuple[str, ...], cluster: ClusterId) -> None:
+def reconnect(client: docker.APIClient, container: str, networks: tuple[str, ...], cluster: ClusterId) -> None:
     """Repair the removed or duplicated networks of a stopped container, and connect it to them."""
     inspected = client.inspect_container(container)
     labels, joined = inspected["Config"]["Labels"], inspected["NetworkSettings"].get("Networks") or {}
@@ -146,7 +146,7 @@ def reconnect(client: "docker.APIClient", container: str, networks: tuple[str, .
         _connect(client, container, network, joined.get(network) or {"Aliases": [str(service)]})
 
 
-def _disconnect(client: "docker.APIClient", container: str, network: str) -> None:
+def _disconnect(client: docker.APIClient, container: str, network: str) -> None:
     import docker.errors
 
     try:

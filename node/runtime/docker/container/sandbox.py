@@ -1,13 +1,13 @@
 """A container that is not a replica: it has no network, no privileges on the host, and only scratch volumes."""
 
-import ctypes
+import os
 import secrets
 from collections.abc import Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 import trio
 
@@ -26,7 +26,6 @@ from orca.model.spec import MountKind
 if TYPE_CHECKING:
     import docker
 
-T = TypeVar("T")
 _LABEL: Final = "orca.sandbox"
 _PREFIX: Final = "orca_scratch_"
 """No project's volume has an underscore in that place."""
@@ -81,7 +80,7 @@ def sandbox_body(workload: Workload, image: str, labels: dict[str, str]) -> dict
     }
 
 
-async def _call(calls: SdkPool, task: str, call: "Callable[[docker.APIClient], T]") -> T:
+async def _call[T](calls: SdkPool, task: str, call: Callable[[docker.APIClient], T]) -> T:
     try:
         return await calls.change("sandbox", _LABEL, call)
     except DockerApiError as refusal:
@@ -113,15 +112,16 @@ class SandboxContainer:
         log = await _call(self.calls, "read the scratch container's log", lambda client: client.logs(self.id, tail=3))
         return f"{log.decode(errors='replace').strip() or 'no output'} (exit code {state['ExitCode']})"
 
-    async def in_network(self, run: Callable[[], Awaitable[T]]) -> T:
+    async def in_network[T](self, run: Callable[[], Awaitable[T]]) -> T:
         """Run `run` on its own loop, where loopback is the container's. Raises ForbiddenError without the right."""
         process = Path(f"/proc/{(await self._state())['Pid']}")
 
         def enter() -> T:
             # The PID means another process if the engine runs in a VM or Orca in a container.
             with (process / "ns/net").open("rb") as namespace:
-                if self.id not in (process / "cgroup").read_text() or ctypes.CDLL(None).setns(namespace.fileno(), 0):
+                if self.id not in (process / "cgroup").read_text():
                     raise PermissionError
+                os.setns(namespace)
             return trio.run(run)
 
         def in_new_thread() -> T:

@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 import outcome
 import trio
@@ -17,7 +17,6 @@ from orca.errors import RuntimeUnavailableError
 if TYPE_CHECKING:
     import docker
 
-T = TypeVar("T")
 
 QUERY_TIMEOUT_S: Final = 15.0
 CHANGE_TIMEOUT_S: Final = 120.0
@@ -47,7 +46,7 @@ class _ObjectLock:
 
 
 @dataclass(eq=False)
-class _Job(Generic[T]):
+class _Job[T]:
     """A change, which is cancelled with its caller while queued but runs to completion once started."""
 
     name: str
@@ -124,7 +123,7 @@ class SdkPool:
         if scope.cancelled_caught:
             raise self._unavailable()
 
-    async def query(self, name: str, call: "Callable[[docker.APIClient], T]") -> T:
+    async def query[T](self, name: str, call: Callable[[docker.APIClient], T]) -> T:
         """Run a read-only call and return its result."""
         self.counts[name] += 1
         found: list[T] = []
@@ -133,16 +132,16 @@ class SdkPool:
             found.append(await trio.to_thread.run_sync(work, limiter=self._limiters.query, abandon_on_cancel=True))
         return found[0]
 
-    async def change(self, name: str, turn: str, call: "Callable[[docker.APIClient], T]") -> T:
+    async def change[T](self, name: str, turn: str, call: Callable[[docker.APIClient], T]) -> T:
         """Run a mutating call and return its result; calls with the same `turn` key are serialized."""
         return await self._run_serialized(_Job(name=name), turn, call, self._limiters.change)
 
-    async def end(self, name: str, turn: str, call: "Callable[[docker.APIClient], T]") -> T:
+    async def end[T](self, name: str, turn: str, call: Callable[[docker.APIClient], T]) -> T:
         """Like `change`, for stops and removals, which must not queue behind starts."""
         return await self._run_serialized(_Job(name=name), turn, call, self._limiters.end)
 
-    async def _run_serialized(
-        self, job: _Job[T], turn: str, call: "Callable[[docker.APIClient], T]", lane: trio.CapacityLimiter
+    async def _run_serialized[T](
+        self, job: _Job[T], turn: str, call: Callable[[docker.APIClient], T], lane: trio.CapacityLimiter
     ) -> T:
         self.require_open()
         assert self._nursery is not None, "calls were opened without a nursery"
@@ -159,7 +158,9 @@ class SdkPool:
             raise self._unavailable()
         return job.result.unwrap()
 
-    async def _perform(self, job: _Job[T], turn_name: str, work: Callable[[], T], lane: trio.CapacityLimiter) -> None:
+    async def _perform[T](
+        self, job: _Job[T], turn_name: str, work: Callable[[], T], lane: trio.CapacityLimiter
+    ) -> None:
         turn = self._turns.setdefault(turn_name, _ObjectLock())
         turn.users += 1
         try:
@@ -177,7 +178,7 @@ class SdkPool:
             if turn.users == 0:
                 self._turns.pop(turn_name, None)
 
-    def _work(self, call: "Callable[[docker.APIClient], T]", timeout_s: float, generation: int) -> T:
+    def _work[T](self, call: Callable[[docker.APIClient], T], timeout_s: float, generation: int) -> T:
         """Run one call in a worker thread. Raises DockerApiError or RuntimeUnavailableError."""
         import docker.errors
         import requests.exceptions
@@ -204,7 +205,7 @@ class SdkPool:
             if not is_kept:
                 client.close()
 
-    def _take_client(self) -> "docker.APIClient":
+    def _take_client(self) -> docker.APIClient:
         from node.runtime.docker.engine.sdk_client import make_client
 
         with self._lock:

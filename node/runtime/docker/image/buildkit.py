@@ -155,7 +155,7 @@ def _flags(request: ImageBuild, local_contexts: Mapping[str, str], share: Share)
     yield from ((name, value) for name, values in repeated.items() for value in values)
 
 
-async def _output(process: trio.Process, request: ImageBuild) -> AsyncGenerator[str, None]:
+async def _output(process: trio.Process, request: ImageBuild) -> AsyncGenerator[str]:
     """Yield the command's lines without the values of secrets. Raises RuntimeFailedError if it fails."""
     assert process.stdout is not None, "stdout is a pipe"
     values = (*request.options.secrets.values(), *request.options.ssh_keys.values())
@@ -201,7 +201,7 @@ class _Command:
         self._process: trio.Process | None = None
 
     @asynccontextmanager
-    async def running(self) -> AsyncIterator["_Command"]:
+    async def running(self) -> AsyncIterator[_Command]:
         """Create the directory. On exit, kill the command and remove everything."""
         try:
             directory = await trio.to_thread.run_sync(BuildDirectory)

@@ -45,7 +45,7 @@ class ImageDurability:
         return _marker_name(image) in self._interrupted
 
     @asynccontextmanager
-    async def fetching(self, image: str) -> AsyncGenerator[None, None]:
+    async def fetching(self, image: str) -> AsyncGenerator[None]:
         """Mark `image` during the block. If it `was_interrupted`, only a block that succeeds clears that."""
         name = _marker_name(image)
         if self._markers is None:

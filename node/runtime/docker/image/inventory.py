@@ -109,7 +109,7 @@ class ImageInventory:
         longest = 0
         for listed in await self._list():
             if image := await self.inspect(listed["Id"]):
-                longest = max(longest, sum(takewhile(bool, map(operator.eq, image.layers, layers))))
+                longest = max(longest, sum(takewhile(bool, map(operator.eq, image.layers, layers, strict=False))))
         return longest
 
     async def _is_containerd_store(self) -> bool:

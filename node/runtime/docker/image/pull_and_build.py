@@ -365,7 +365,7 @@ def _never_pulled(image: str) -> ImageNotFoundError:
     )
 
 
-async def _build_lines(receive: Any, tag: str, notice: str) -> AsyncGenerator[str, None]:
+async def _build_lines(receive: Any, tag: str, notice: str) -> AsyncGenerator[str]:
     yield notice
     reader, rest = JsonLines(), ""
     while True:
@@ -405,7 +405,7 @@ def _decoded(reader: JsonLines, chunk: bytes) -> list[dict[str, Any]]:
         raise RuntimeFailedError(f"invalid JSON from Docker: {error}") from error
 
 
-async def _read_chunks(tar: BinaryIO | Path) -> AsyncGenerator[bytes, None]:
+async def _read_chunks(tar: BinaryIO | Path) -> AsyncGenerator[bytes]:
     file = await trio.to_thread.run_sync(tar.open, "rb") if isinstance(tar, Path) else tar
     try:
         while piece := await trio.to_thread.run_sync(file.read, UPLOAD_CHUNK_BYTES):

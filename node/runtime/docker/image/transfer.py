@@ -34,7 +34,7 @@ class ImageTransfer:
         return self._platform
 
     @asynccontextmanager
-    async def save(self, image: str) -> AsyncGenerator[AsyncIterator[bytes], None]:
+    async def save(self, image: str) -> AsyncGenerator[AsyncIterator[bytes]]:
         """Stream `image` as a tar. Raises RuntimeFailedError or RuntimeUnavailableError."""
         self._calls.require_open()
         target = self._engine.target("/images/get", {"names": normalised_image(image)})
@@ -60,7 +60,7 @@ class ImageTransfer:
         await self._durability.sync()
 
 
-async def _received(receive: Any, image: str) -> AsyncGenerator[bytes, None]:
+async def _received(receive: Any, image: str) -> AsyncGenerator[bytes]:
     while True:
         with deadline(SILENCE_MAX_S, f"Docker sent no data for image {image}"):
             chunk = await receive()

@@ -58,7 +58,7 @@ class Networks:
         self._known.clear()
 
     @asynccontextmanager
-    async def in_use(self, names: tuple[str, ...]) -> AsyncGenerator[None, None]:
+    async def in_use(self, names: tuple[str, ...]) -> AsyncGenerator[None]:
         """Protect `names` from removal by this node inside the block; if it fails, remove those left unused."""
         self.users.update(names)
         try:
@@ -168,7 +168,7 @@ def _find_or_create(
     cluster: ClusterId,
     project: ProjectName,
     definition: NetworkDefinition,
-    client: "docker.APIClient",
+    client: docker.APIClient,
     *,
     subnet: str | None,
 ) -> dict[str, Any] | None:
@@ -196,7 +196,7 @@ def _find_or_create(
 
 
 def ensure_network(
-    client: "docker.APIClient",
+    client: docker.APIClient,
     name: str,
     labels: dict[str, str],
     definition: NetworkDefinition = PLAIN_NETWORK,
@@ -226,7 +226,7 @@ def ensure_network(
     return own, [network for network in found if network not in own]
 
 
-def _named(client: "docker.APIClient", name: str) -> list[dict[str, Any]]:
+def _named(client: docker.APIClient, name: str) -> list[dict[str, Any]]:
     """Return the networks called `name`: those with running containers first, then the oldest."""
     import docker.errors
 
@@ -242,7 +242,7 @@ def _owner(network: dict[str, Any], labels: dict[str, str]) -> dict[str, str]:
     return {key: value for key, value in (network.get("Labels") or {}).items() if key in labels}
 
 
-def _remove_idle(client: "docker.APIClient", networks: list[dict[str, Any]]) -> None:
+def _remove_idle(client: docker.APIClient, networks: list[dict[str, Any]]) -> None:
     import docker.errors
 
     for network in networks:
@@ -250,7 +250,7 @@ def _remove_idle(client: "docker.APIClient", networks: list[dict[str, Any]]) -> 
             client.remove_network(network["Id"])
 
 
-def _remove(name: str, cluster: ClusterId, client: "docker.APIClient") -> None:
+def _remove(name: str, cluster: ClusterId, client: docker.APIClient) -> None:
     # The engine would remove a network under a stopped container, which then could not start again.
     if not client.containers(quiet=True, all=True, filters={"network": [name]}):
         for network in client.networks(names=[name], filters={"label": f"{LABEL_CLUSTER}={cluster}"}):

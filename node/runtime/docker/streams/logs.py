@@ -26,7 +26,7 @@ RECHECK_S: Final = 30.0
 
 async def read_lines(
     engine: Engine, record: Record, *, now_ms: WallMs, follow: bool, tail: int | None, since_ms: WallMs | None
-) -> AsyncGenerator[LogLine, None]:
+) -> AsyncGenerator[LogLine]:
     """Yield the log lines of the container in `record`.
 
     The engine ends a followed log when the process exits, so this waits for a restart and resumes after the last line.
@@ -65,7 +65,7 @@ async def _wait_for_more(record: Record, changed: trio.Event) -> None:
 
 async def _stream(
     engine: Engine, record: Record, reader: LogReader, *, follow: bool, tail: int | None
-) -> AsyncGenerator[LogLine, None]:
+) -> AsyncGenerator[LogLine]:
     query = {"stdout": "1", "stderr": "1", "timestamps": "1", "follow": "1" if follow else "0"}
     query["tail"] = "all" if tail is None else str(tail)
     if reader.last_ns:

@@ -8,7 +8,7 @@ run. At any other time this module reads ahead, and it fails the stream if it ma
 from collections import deque
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import Final, TypeAlias
+from typing import Final
 
 import trio
 
@@ -17,7 +17,7 @@ from node.runtime.interface import LogStream
 from orca.client.task_scope import task_scope
 from orca.errors import OrcaError, RuntimeFailedError
 
-Chunk: TypeAlias = tuple[LogStream, bytes]
+type Chunk = tuple[LogStream, bytes]
 
 BLOCK_BYTES: Final = 256 * 1024
 """The usual size of the buffer, and the unit in which the progress of reading is recorded."""

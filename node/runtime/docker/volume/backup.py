@@ -104,7 +104,7 @@ class DockerVolumeData:
     async def adopt(self, allocation: AllocationId, slot: int) -> None:
         """Keep the anonymous volumes of a container as the image volumes of `slot`."""
 
-        def keep(client: "docker.APIClient") -> None:
+        def keep(client: docker.APIClient) -> None:
             labels = [f"{LABEL_CLUSTER}={self._cluster}", f"{LABEL_ALLOCATION}={allocation}"]
             for container in client.containers(all=True, filters={"label": labels}):
                 keep_image_volumes(client, container["Id"], serving_slot=slot)
@@ -154,14 +154,14 @@ class DockerVolumeData:
             return None
         return Path(await trio.Path(path).resolve())
 
-    def of_binds(self, sources: BindSources) -> "DockerBindData":
+    def of_binds(self, sources: BindSources) -> DockerBindData:
         """Return the equivalent accessor for bind-mounted directories."""
         binds = DockerBindData(self._cluster, self._engine, self._calls, self._engine_name, spool_dir=self.spool_dir)
         binds.sources = sources
         return binds
 
     @asynccontextmanager
-    async def read(self, project: ProjectName, volume: str) -> AsyncGenerator[AsyncIterator[bytes], None]:
+    async def read(self, project: ProjectName, volume: str) -> AsyncGenerator[AsyncIterator[bytes]]:
         """Stream the volume as a tar with its files under `volume/`.
 
         Raises NotFoundError, RuntimeFailedError or RuntimeUnavailableError.
@@ -170,7 +170,7 @@ class DockerVolumeData:
             yield pieces
 
     @asynccontextmanager
-    async def read_named(self, name: str) -> AsyncGenerator[AsyncIterator[bytes], None]:
+    async def read_named(self, name: str) -> AsyncGenerator[AsyncIterator[bytes]]:
         """Like `read`, for the Docker volume `name`."""
         async with self._mounted(name) as container, self._archive(container, name) as pieces:
             yield pieces
@@ -214,7 +214,7 @@ class DockerVolumeData:
         return name
 
     @asynccontextmanager
-    async def _mounted(self, name: str) -> AsyncGenerator[str, None]:
+    async def _mounted(self, name: str) -> AsyncGenerator[str]:
         try:
             container = await self._calls.change("mount_volume", f"volume {name}", partial(_mount, name))
         except DockerApiError as refusal:
@@ -226,7 +226,7 @@ class DockerVolumeData:
                 await self._calls.end("unmount_volume", f"container {container}", partial(_remove, container))
 
     @asynccontextmanager
-    async def _archive(self, container: str, name: str) -> AsyncGenerator[AsyncIterator[bytes], None]:
+    async def _archive(self, container: str, name: str) -> AsyncGenerator[AsyncIterator[bytes]]:
         target = self._engine.target(f"/containers/{container}/archive", {"path": TARGET})
         try:
             async with (
@@ -307,7 +307,7 @@ class DockerBindData(DockerVolumeData):
         return None if kind is PathKind.MISSING else volume
 
     @asynccontextmanager
-    async def _mounted(self, name: str) -> AsyncGenerator[str, None]:
+    async def _mounted(self, name: str) -> AsyncGenerator[str]:
         async with super()._mounted(str(await self.sources.resolve(name))) as container:
             yield container
 
@@ -320,7 +320,7 @@ def _empty_directory(directory: Path) -> None:
         safe_paths.remove(path)
 
 
-async def _received(receive: Any, name: str) -> AsyncGenerator[bytes, None]:
+async def _received(receive: Any, name: str) -> AsyncGenerator[bytes]:
     while True:
         with deadline(SILENCE_MAX_S, f"Docker sent no data for volume {name}"):
             piece = await receive()
@@ -329,7 +329,7 @@ async def _received(receive: Any, name: str) -> AsyncGenerator[bytes, None]:
         yield piece
 
 
-async def _read_chunks(file: IO[bytes]) -> AsyncGenerator[bytes, None]:
+async def _read_chunks(file: IO[bytes]) -> AsyncGenerator[bytes]:
     while piece := await trio.to_thread.run_sync(file.read, CHUNK_BYTES):
         yield piece
 
@@ -357,11 +357,11 @@ def _mount(name: str, client: Any) -> str:
     return str(client.create_container_from_config(body, None)["Id"])
 
 
-def _remove(container: str, client: "docker.APIClient") -> None:
+def _remove(container: str, client: docker.APIClient) -> None:
     client.remove_container(container, force=True)
 
 
-def _recreate(name: str, client: "docker.APIClient") -> None:
+def _recreate(name: str, client: docker.APIClient) -> None:
     known = client.inspect_volume(name)
     for left in client.containers(all=True, filters={"label": f"{_LABEL}={name}"}):
         client.remove_container(left["Id"], force=True)  # an interrupted transfer; an active one fails

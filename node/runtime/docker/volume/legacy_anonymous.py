@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 LABEL_ALIAS: Final = "orca.alias-of"
 
 
-def keep_image_volumes(client: "docker.APIClient", container: str, *, serving_slot: int | None = None) -> bool:
+def keep_image_volumes(client: docker.APIClient, container: str, *, serving_slot: int | None = None) -> bool:
     """Create aliases for the anonymous data volumes of `container`; returns whether it has any.
 
     With `serving_slot` the container is the one in use for that slot, so it takes over existing aliases.
@@ -50,7 +50,7 @@ def keep_image_volumes(client: "docker.APIClient", container: str, *, serving_sl
 
 
 def _alias(
-    client: "docker.APIClient", cluster: ClusterId, project: ProjectName, volume: str, actual: str, *, replaces: bool
+    client: docker.APIClient, cluster: ClusterId, project: ProjectName, volume: str, actual: str, *, replaces: bool
 ) -> None:
     labels = {**owner_labels(cluster, project), LABEL_ALIAS: actual}
     for candidate in candidate_names(cluster, project, volume, client):

@@ -9,9 +9,7 @@ if TYPE_CHECKING:
     import docker
 
 
-def candidate_names(
-    cluster: ClusterId, project: ProjectName, volume: str, client: "docker.APIClient"
-) -> tuple[str, ...]:
+def candidate_names(cluster: ClusterId, project: ProjectName, volume: str, client: docker.APIClient) -> tuple[str, ...]:
     """Return the names to try in order; the first that has no other owner is the volume. Blocks.
 
     The cluster id is appended while another owner has the plain name. Such a volume keeps its name once the plain one
@@ -27,7 +25,7 @@ def candidate_names(
     return (plain,) if has_switched else (suffixed,)
 
 
-def _labels(name: str, client: "docker.APIClient") -> dict[str, str] | None:
+def _labels(name: str, client: docker.APIClient) -> dict[str, str] | None:
     import docker.errors
 
     try:

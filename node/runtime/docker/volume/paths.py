@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 
@@ -16,8 +16,6 @@ from orca.model.ids import AllocationId, ClusterId, ProjectName
 
 if TYPE_CHECKING:
     import docker
-
-T = TypeVar("T")
 
 
 class DockerVolume(msgspec.Struct, frozen=True, kw_only=True):
@@ -105,7 +103,7 @@ class DockerVolumePaths:
         for name in dict.fromkeys((actual, *own)) if own and actual else own:
             client.remove_volume(name)
 
-    async def _query(self, what: str, call: Callable[["docker.APIClient"], T]) -> T:
+    async def _query[T](self, what: str, call: Callable[[docker.APIClient], T]) -> T:
         try:
             return await self._calls.query("volume_paths", call)
         except DockerApiError as refusal:

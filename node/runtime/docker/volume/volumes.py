@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import TYPE_CHECKING, Any
 
 from node.runtime.docker.engine.sdk_threads import SdkPool
 from node.runtime.docker.errors import DockerApiError, as_error
@@ -17,7 +17,7 @@ from orca.model.spec import MountKind, ServiceSpec
 if TYPE_CHECKING:
     import docker
 
-EngineName: TypeAlias = Callable[[ProjectName, str], str]
+type EngineName = Callable[[ProjectName, str], str]
 """Returns the exact Docker name that the cluster has recorded for a project's volume, or an empty string."""
 
 
@@ -101,11 +101,11 @@ class Volumes:
             raise as_error(refusal, f"inspect volume {volume_name(project, volume)}") from refusal
 
 
-def _labels(name: str, client: "docker.APIClient") -> dict[str, str]:
+def _labels(name: str, client: docker.APIClient) -> dict[str, str]:
     return dict(client.inspect_volume(name).get("Labels") or {})
 
 
-def _create(name: str, labels: dict[str, str], options: MountOptions, client: "docker.APIClient") -> dict[str, Any]:
+def _create(name: str, labels: dict[str, str], options: MountOptions, client: docker.APIClient) -> dict[str, Any]:
     """Create volume `name` if needed and describe it."""
     return dict(client.create_volume(name, options.driver or None, options.driver_options or None, labels))
 

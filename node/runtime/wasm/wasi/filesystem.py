@@ -1,4 +1,4 @@
-# ruff: noqa: D102, D103, SLF001 - documented by the WIT, whose methods take other instances of their class
+# ruff: noqa: D102, D103 - documented by the WIT, whose methods take other instances of their class
 """`wasi:filesystem` on the guest's mounts."""
 
 import errno
@@ -226,7 +226,7 @@ class Descriptor(Resource):
             os.utime(name, ns=times, dir_fd=directory, follow_symlinks=False)
 
     @exported
-    def link_at(self, path_flags: _Flags, path: str, other: "Descriptor", new_path: str) -> None:
+    def link_at(self, path_flags: _Flags, path: str, other: Descriptor, new_path: str) -> None:
         with (
             resolve_beneath(self._changing(), path, follow=_FOLLOW in path_flags) as (source, name),
             resolve_beneath(other._changing(), new_path) as (target, new_name),
@@ -234,7 +234,7 @@ class Descriptor(Resource):
             os.link(name, new_name, src_dir_fd=source, dst_dir_fd=target, follow_symlinks=False)
 
     @exported
-    def open_at(self, path_flags: _Flags, path: str, open_flags: _Flags, flags: _Flags) -> "Descriptor":
+    def open_at(self, path_flags: _Flags, path: str, open_flags: _Flags, flags: _Flags) -> Descriptor:
         is_writing = "write" in flags or "create" in open_flags or "truncate" in open_flags
         if "directory" in open_flags and len(open_flags) > 1:
             raise WasiError("invalid")
@@ -264,7 +264,7 @@ class Descriptor(Resource):
             os.rmdir(name, dir_fd=directory)
 
     @exported
-    def rename_at(self, path: str, other: "Descriptor", new_path: str) -> None:
+    def rename_at(self, path: str, other: Descriptor, new_path: str) -> None:
         with (
             resolve_beneath(self._changing(), _without_slash(path)) as (source, name),
             resolve_beneath(other._changing(), _without_slash(new_path)) as (target, new_name),
@@ -286,7 +286,7 @@ class Descriptor(Resource):
             os.unlink(name, dir_fd=directory)
 
     @exported
-    def is_same_object(self, other: "Descriptor") -> bool:
+    def is_same_object(self, other: Descriptor) -> bool:
         return os.path.sameopenfile(self._number, other._number)
 
     @exported

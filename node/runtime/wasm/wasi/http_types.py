@@ -1,4 +1,4 @@
-# ruff: noqa: D102, D103, SLF001 - documented by the WIT, whose methods take other instances of their class
+# ruff: noqa: D102, D103 - documented by the WIT, whose methods take other instances of their class
 """`wasi:http/types`: headers, bodies, and the request that is being served with its response."""
 
 import re
@@ -50,7 +50,7 @@ class Fields(Resource):
         self._host.hold(-self._size_bytes)
 
     @classmethod
-    def received(cls, headers: Headers) -> "Fields":
+    def received(cls, headers: Headers) -> Fields:
         """Return headers from the network, without those that concern only the connection."""
         entries = [(name.decode("ascii"), value) for name, value in headers]
         return cls([one for one in entries if one[0] not in _FORBIDDEN], is_immutable=True)
@@ -59,7 +59,7 @@ class Fields(Resource):
         """Return the fields as they are sent."""
         return [(name.lower().encode("ascii"), value.strip(b" \t")) for name, value in self._entries]
 
-    def frozen(self) -> "Fields":
+    def frozen(self) -> Fields:
         """Return an immutable copy."""
         return Fields(self._entries, is_immutable=True)
 
@@ -83,12 +83,12 @@ class Fields(Resource):
 
     @staticmethod
     @exported
-    def constructor() -> "Fields":
+    def constructor() -> Fields:
         return Fields([])
 
     @staticmethod
     @exported
-    def from_list(entries: _Entries) -> "Fields":
+    def from_list(entries: _Entries) -> Fields:
         return Fields(_checked(list(entries)))
 
     @exported
@@ -119,7 +119,7 @@ class Fields(Resource):
         return self._entries
 
     @exported
-    def clone(self) -> "Fields":
+    def clone(self) -> Fields:
         return Fields(self._entries)
 
 
@@ -164,7 +164,7 @@ class IncomingBody(Resource):
 
     @staticmethod
     @exported
-    def finish(body: "IncomingBody") -> "FutureTrailers":
+    def finish(body: IncomingBody) -> FutureTrailers:
         return FutureTrailers(body._content if isinstance(body._content, Pipe) else None, body._release)
 
     def close(self) -> None:
@@ -236,7 +236,7 @@ class OutgoingBody(Resource):
 
     @staticmethod
     @exported
-    def finish(body: "OutgoingBody", trailers: Fields | None) -> None:
+    def finish(body: OutgoingBody, trailers: Fields | None) -> None:
         if body._length not in (None, body._written):
             body.end([], _wrong_length(body._written, body._length))
             raise WasiError((body.size_error, body._written))
@@ -306,7 +306,7 @@ class _ResponseBody(OutgoingBody):
     def __del__(self) -> None:
         self._host.hold(-sum(len(piece) + _FIELD_OVERHEAD_BYTES for piece in self._early))
 
-    def attach(self, outparam: "ResponseOutparam") -> None:
+    def attach(self, outparam: ResponseOutparam) -> None:
         self._outparam = outparam
         for piece in self._early:
             outparam.sink.write(piece)
@@ -347,7 +347,7 @@ class OutgoingResponse(Resource):
 
     @staticmethod
     @exported
-    def constructor(fields: Fields) -> "OutgoingResponse":
+    def constructor(fields: Fields) -> OutgoingResponse:
         return OutgoingResponse(fields)
 
     @exported
@@ -408,7 +408,7 @@ class ResponseOutparam(Resource):
 
     @staticmethod
     @exported
-    def set(outparam: "ResponseOutparam", response: Ok | Err) -> None:
+    def set(outparam: ResponseOutparam, response: Ok | Err) -> None:
         if isinstance(response, Ok):
             outparam._send(response.value)
             return

@@ -78,7 +78,7 @@ class OutgoingRequest(Resource):
 
     @staticmethod
     @exported
-    def constructor(fields: Fields) -> "OutgoingRequest":
+    def constructor(fields: Fields) -> OutgoingRequest:
         return OutgoingRequest(fields)
 
     @exported
@@ -152,7 +152,7 @@ class RequestOptions(Resource):
 
     @staticmethod
     @exported
-    def constructor() -> "RequestOptions":
+    def constructor() -> RequestOptions:
         return RequestOptions()
 
     @exported

@@ -3,11 +3,10 @@
 import inspect
 import itertools
 from collections.abc import Callable
-from typing import Any, ClassVar, Final, TypeVar
+from typing import Any, ClassVar, Final
 
 import msgspec
 
-_Function = TypeVar("_Function", bound=Callable[..., Any])
 _type_numbers: Final = itertools.count(1)
 _exported: Final[set[object]] = set()
 
@@ -41,10 +40,7 @@ class Resource:
         """Release it, because the guest dropped the handle or ended. Not called if the guest passed it to the host."""
 
 
-_Resource = TypeVar("_Resource", bound=Resource)
-
-
-def exported(function: _Function) -> _Function:
+def exported[FunctionT: Callable[..., Any], Function: Callable[..., Any]](function: FunctionT) -> FunctionT:
     """Let guests call a method of a resource. A static method named `constructor` is the WIT constructor."""
     _exported.add(function)
     return function
@@ -59,15 +55,15 @@ class Interface:
         self.resources: dict[str, int] = {}
         self.functions: dict[str, Callable[..., Any]] = {}
 
-    def function(self, function: _Function) -> _Function:
+    def function[FunctionT: Callable[..., Any]](self, function: FunctionT) -> FunctionT:
         """Register a free function under its own name."""
         self.functions[function.__name__.replace("_", "-")] = function
         return function
 
-    def resource(self, name: str) -> Callable[[type[_Resource]], type[_Resource]]:
+    def resource[ResourceT: Resource](self, name: str) -> Callable[[type[ResourceT]], type[ResourceT]]:
         """Register a class and its `exported` methods as the resource `name`."""
 
-        def register(kind: type[_Resource]) -> type[_Resource]:
+        def register(kind: type[ResourceT]) -> type[ResourceT]:
             kind.type_number = self.resources[name] = next(_type_numbers)
             for attribute, function in inspect.getmembers(kind, inspect.isfunction):
                 if function in _exported:

@@ -212,7 +212,7 @@ class TcpSocket(_Socket):
             while piece := await stream.receive_some(CHUNK_BYTES):
                 await self._received.send(bytes(piece))
             self._received.end()
-        except (trio.BrokenResourceError, trio.ClosedResourceError):
+        except trio.BrokenResourceError, trio.ClosedResourceError:
             self._received.end("connection-reset")
 
     async def _send(self, stream: Stream) -> None:
@@ -220,7 +220,7 @@ class TcpSocket(_Socket):
             while piece := await self._sent.receive():
                 await stream.send_all(piece)
             await stream.send_eof()
-        except (trio.BrokenResourceError, trio.ClosedResourceError):
+        except trio.BrokenResourceError, trio.ClosedResourceError:
             self._sent.abandon()
             await self._sent.until(lambda: self._received.is_abandoned)
 
@@ -357,7 +357,7 @@ class UdpSocket(_Socket):
             raise outcomes[0]
 
     @exported
-    def stream(self, remote: _WitAddress | None) -> tuple["IncomingDatagrams", "OutgoingDatagrams"]:
+    def stream(self, remote: _WitAddress | None) -> tuple[IncomingDatagrams, OutgoingDatagrams]:
         if not self._is_bound:
             raise WasiError("invalid-state")
         self.remote = None if remote is None else self.endpoint(remote)

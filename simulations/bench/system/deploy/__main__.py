@@ -20,7 +20,7 @@ totals. Container starts take much of the shared cores, so the control plane mat
 """
 
 import argparse
-import ctypes
+import os
 import statistics
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
@@ -58,7 +58,6 @@ GOALS: Final = {
     ("leader death, next service accepted", SWARM): 0.1,
 }
 """Orca's goals, as a ratio to the time of a peer. No request may fail while a service is updated."""
-_CLONE_NEWNET: Final = 0x40000000
 
 Part = Callable[[Cluster, Sequence[Host], Users], Results]
 Trial = Callable[[Sequence[Host], Users], Results]
@@ -90,8 +89,7 @@ TRIALS: Final[dict[str, dict[str, Trial]]] = {
 def _enter(host: Namespace) -> None:
     """Move this thread, and the threads it starts, into the network namespace of `host`."""
     with Path(f"/run/netns/{host.name}").open("rb") as namespace:
-        if ctypes.CDLL(None, use_errno=True).setns(namespace.fileno(), _CLONE_NEWNET):
-            raise OSError(ctypes.get_errno(), f"cannot enter the network namespace of {host.name}")
+        os.setns(namespace, os.CLONE_NEWNET)
 
 
 def _measure(chosen: Sequence[str], engine: Docker, rounds: int, rate: float) -> Samples:

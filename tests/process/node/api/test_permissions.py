@@ -103,7 +103,7 @@ async def told() -> Told:
 
 
 @pytest.fixture
-async def address(control: FakeControl, told: Told) -> AsyncGenerator[Address, None]:
+async def address(control: FakeControl, told: Told) -> AsyncGenerator[Address]:
     async with serving(control, told=told, trusts_loopback=False) as addresses:
         yield addresses.tcp[0]
 

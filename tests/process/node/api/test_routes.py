@@ -30,7 +30,7 @@ async def control() -> FakeControl:
 
 
 @pytest.fixture
-async def address(control: FakeControl) -> AsyncGenerator[Address, None]:
+async def address(control: FakeControl) -> AsyncGenerator[Address]:
     async with serving(control) as addresses:
         yield addresses.tcp[0]
 

@@ -43,7 +43,7 @@ class Reader:
 
 
 @contextlib.asynccontextmanager
-async def getting(address: Address, target: str, *fields: str) -> AsyncGenerator[Reader, None]:
+async def getting(address: Address, target: str, *fields: str) -> AsyncGenerator[Reader]:
     async with await trio.open_tcp_stream(*address) as stream:
         lines = [f"GET {target} HTTP/1.1", "Host: localhost", *fields, "", ""]
         await stream.send_all("\r\n".join(lines).encode())
@@ -60,7 +60,7 @@ async def control() -> FakeControl:
 
 
 @pytest.fixture
-async def address(control: FakeControl) -> AsyncGenerator[Address, None]:
+async def address(control: FakeControl) -> AsyncGenerator[Address]:
     async with serving(control) as addresses:
         yield addresses.tcp[0]
 

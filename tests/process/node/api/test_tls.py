@@ -29,7 +29,7 @@ async def control() -> FakeControl:
 
 
 @contextlib.asynccontextmanager
-async def secured(control: FakeControl, member: Member) -> AsyncGenerator[NodeAddress, None]:
+async def secured(control: FakeControl, member: Member) -> AsyncGenerator[NodeAddress]:
     listen = ApiListen(host="127.0.0.1", tls=member.credentials.web_context)
     async with serving(control, listen, trusts_loopback=False) as addresses:
         yield NodeAddress(host=addresses.tcp[0][0], port=addresses.tcp[0][1], is_tls=True)

@@ -21,7 +21,7 @@ def show(world: World, authority: TestAuthority, *names: str, anonymous: bool = 
 class TlsPeer(Peer):
     """A client that speaks through TLS."""
 
-    def __init__(self, stream: trio.SocketStream, tls: "trio.SSLStream[trio.SocketStream]") -> None:
+    def __init__(self, stream: trio.SocketStream, tls: trio.SSLStream[trio.SocketStream]) -> None:
         super().__init__(stream)
         self.tls = tls
 

@@ -190,7 +190,7 @@ async def test_runtime_without_containers_never_imports_the_sdk(directory: Path)
 
 
 @contextmanager
-def own_engine(directory: Path) -> Iterator["OwnEngine"]:
+def own_engine(directory: Path) -> Iterator[OwnEngine]:
     """A second dockerd, with everything of its own."""
     engine = OwnEngine(directory)
     try:

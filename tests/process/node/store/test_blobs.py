@@ -56,7 +56,7 @@ async def test_content_that_is_too_large_is_rejected_before_its_end(tmp_path: Pa
     taken = 0
 
     class Endless:
-        def __aiter__(self) -> "Endless":
+        def __aiter__(self) -> Endless:
             return self
 
         async def __anext__(self) -> bytes:
@@ -86,7 +86,7 @@ async def test_cancelled_upload_leaves_nothing(tmp_path: Path) -> None:
     store = BlobStore(tmp_path / "blobs")
 
     class Silent:
-        def __aiter__(self) -> "Silent":
+        def __aiter__(self) -> Silent:
             return self
 
         async def __anext__(self) -> bytes:

@@ -24,7 +24,7 @@ async def control() -> FakeControl:
 
 
 @pytest.fixture
-async def node(control: FakeControl) -> AsyncGenerator[str, None]:
+async def node(control: FakeControl) -> AsyncGenerator[str]:
     async with serving(control) as addresses:
         host, port = addresses.tcp[0]
         yield f"{host}:{port}"

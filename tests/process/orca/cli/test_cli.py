@@ -56,13 +56,13 @@ async def story() -> Story:
 
 
 @pytest.fixture
-async def node(story: Story) -> AsyncGenerator[str, None]:
+async def node(story: Story) -> AsyncGenerator[str]:
     async with serving(story) as addresses:
         host, port = addresses.tcp[0]
         yield f"{host}:{port}"
 
 
-async def orca(node: str, *args: str, stdin: bytes = b"") -> "subprocess.CompletedProcess[bytes]":
+async def orca(node: str, *args: str, stdin: bytes = b"") -> subprocess.CompletedProcess[bytes]:
     command = [sys.executable, "-m", "orca", *args, "--node", node]
     if "--" in args:
         command = [sys.executable, "-m", "orca", "--node", node, *args]

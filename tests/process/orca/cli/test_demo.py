@@ -70,7 +70,7 @@ async def test_final_status_waits_for_a_restarted_node_to_catch_up(autojump_cloc
     assert settled.services[0].ready == 1
 
 
-def run_demo(*args: str, **environ: str) -> "subprocess.CompletedProcess[str]":
+def run_demo(*args: str, **environ: str) -> subprocess.CompletedProcess[str]:
     command = [sys.executable, "-m", "orca", "demo", *args]
     return subprocess.run(
         command, capture_output=True, text=True, timeout=180, cwd=ROOT, env={**os.environ, **environ}, check=False

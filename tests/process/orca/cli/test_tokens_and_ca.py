@@ -23,7 +23,7 @@ async def control() -> FakeControl:
 
 
 @pytest.fixture
-async def node(control: FakeControl) -> AsyncGenerator[str, None]:
+async def node(control: FakeControl) -> AsyncGenerator[str]:
     async with serving(control) as addresses:
         host, port = addresses.tcp[0]
         yield f"{host}:{port}"
@@ -88,7 +88,7 @@ async def test_ca_is_shown_and_changed(node: str) -> None:
     assert msgspec.json.decode(as_json.stdout, type=AuthoritiesReply).authorities[0].nodes == 1
 
 
-def join(directory: Path, *args: str, token: str = "") -> "subprocess.CompletedProcess[str]":
+def join(directory: Path, *args: str, token: str = "") -> subprocess.CompletedProcess[str]:
     """`orca join` that must end before it reaches anybody."""
     command = [sys.executable, "-m", "orca", "join", *args, "--data-dir", str(directory / "data")]
     environment = {**os.environ, "ORCA_JOIN_TOKEN": token}

@@ -36,9 +36,7 @@ async def control() -> FakeControl:
 
 
 @pytest.fixture(params=["tcp", "unix"])
-async def client(
-    control: FakeControl, tmp_path: Path, request: pytest.FixtureRequest
-) -> AsyncGenerator[NodeClient, None]:
+async def client(control: FakeControl, tmp_path: Path, request: pytest.FixtureRequest) -> AsyncGenerator[NodeClient]:
     path = str(tmp_path / "api.sock")
     async with serving(control, ApiListen(host="127.0.0.1", socket_path=path)) as addresses:
         host, port = addresses.tcp[0]
@@ -256,7 +254,7 @@ async def test_retries_without_a_leader_back_off_and_end(
 
 
 @contextlib.asynccontextmanager
-async def answering(*answers: bytes) -> AsyncGenerator[tuple[NodeAddress, list[bytes]], None]:
+async def answering(*answers: bytes) -> AsyncGenerator[tuple[NodeAddress, list[bytes]]]:
     """A server that reads one piece of each connection, sends the next of `answers` and closes."""
     left = list(answers)
     heard: list[bytes] = []

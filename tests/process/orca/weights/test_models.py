@@ -114,7 +114,7 @@ def hub(tmp_path_factory: pytest.TempPathFactory, ready_file: bytes) -> Iterator
         yield address
 
 
-def model(folder: Path, hub: str, *words: str) -> "subprocess.CompletedProcess[str]":
+def model(folder: Path, hub: str, *words: str) -> subprocess.CompletedProcess[str]:
     """`orca model WORDS`."""
     environ = {"ORCA_MODELS_DIR": str(folder / "models"), "HF_HOME": str(folder / "home"), "HF_ENDPOINT": hub}
     command = [sys.executable, "-m", "orca", "model", *words]

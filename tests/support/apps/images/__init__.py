@@ -106,5 +106,5 @@ def _build_django(root, layer):
     for translation in list(root.glob(f"{SITE_PACKAGES}/django/**/locale/*")):
         if translation.is_dir() and translation.name != "en":
             shutil.rmtree(translation)
-    run(sys.executable, "-m", "compileall", "-q", root / SITE_PACKAGES)
+    run("/usr/bin/python3", "-m", "compileall", "-q", root / SITE_PACKAGES)
     pack(root, [SITE_PACKAGES], (), layer)

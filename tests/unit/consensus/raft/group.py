@@ -80,7 +80,7 @@ class Safety:
         """The newest entry that anybody applied."""
         return max(self.applied, default=LogIndex(0))
 
-    def check_logs(self, members: Iterable["Member"]) -> None:
+    def check_logs(self, members: Iterable[Member]) -> None:
         """Log matching: where two logs have an entry of one term in one place, all before it are the same."""
         logs = [{entry.index: entry for entry in member.store.load().entries} for member in members]
         for number, one in enumerate(logs):

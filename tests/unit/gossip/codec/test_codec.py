@@ -482,7 +482,7 @@ def test_corrupt_message_decodes_or_is_dropped(message: Any, places: list[tuple[
     for encode, read in ((encode_message, decode_message), (encode_serf, decode_serf), (_whole, _read_whole)):
         try:
             data = bytearray(encode(message))
-        except (AssertionError, AttributeError, TypeError):
+        except AssertionError, AttributeError, TypeError:
             continue
         for place, value in places:
             if data:

@@ -87,7 +87,7 @@ class Upper:
 class Peer:
     """One member with what happened to it."""
 
-    def __init__(self, world: "World", name: str, address: Address, config: SwimConfig, incarnation: int = 1) -> None:
+    def __init__(self, world: World, name: str, address: Address, config: SwimConfig, incarnation: int = 1) -> None:
         self.name = name
         self.address = address
         self.upper = Upper(name.encode())

@@ -31,7 +31,7 @@ FAR = Peer(kind=PeerKind.TCP, address="10.0.0.9", port=7)
 class NoBytes:
     """The body of a request that has none."""
 
-    def __aiter__(self) -> "NoBytes":
+    def __aiter__(self) -> NoBytes:
         return self
 
     async def __anext__(self) -> bytes:
@@ -210,7 +210,7 @@ def test_valid_token_is_accepted_during_a_flood_from_the_same_address() -> None:
 
 
 @contextlib.asynccontextmanager
-async def connected(control: FakeControl) -> AsyncGenerator[trio.abc.Stream, None]:
+async def connected(control: FakeControl) -> AsyncGenerator[trio.abc.Stream]:
     """A connection from elsewhere, in memory."""
     client, server = trio.testing.memory_stream_pair()
     api, _ = make_api(control, trusts_loopback=False)

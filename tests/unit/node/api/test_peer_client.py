@@ -71,7 +71,7 @@ class Pair:
 
     def _connector(self, own: NodeId, target: Callable[[], Api]) -> Connector:
         @contextlib.asynccontextmanager
-        async def connect(node: NodeId, subject: bytes) -> AsyncGenerator[trio.abc.Stream, None]:
+        async def connect(node: NodeId, subject: bytes) -> AsyncGenerator[trio.abc.Stream]:
             if self.is_down or node not in {NODE, OTHER}:
                 raise NodeUnreachableError(f"{node} does not answer at 10.0.0.2:6881")
             self.subjects.append(subject)

@@ -59,7 +59,7 @@ class MemoryEngine(Engine):
                 await trio.sleep(self.answer_s)
             body = b"OK" if path == b"/_ping" else b"[]"
             await self._say(stream, b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\n" + body)
-        except (trio.BrokenResourceError, trio.ClosedResourceError):
+        except trio.BrokenResourceError, trio.ClosedResourceError:
             return  # the caller has given up
 
     async def _say(self, stream: trio.abc.HalfCloseableStream, words: bytes) -> None:

@@ -23,11 +23,11 @@ class LateNode:
         self._hears_at = hears_at
 
     @asynccontextmanager
-    async def watch_services(self, _: object) -> AsyncGenerator[AsyncIterator[StatusReply], None]:
+    async def watch_services(self, _: object) -> AsyncGenerator[AsyncIterator[StatusReply]]:
         async with aclosing(self._replies()) as replies:
             yield replies
 
-    async def _replies(self) -> AsyncGenerator[StatusReply, None]:
+    async def _replies(self) -> AsyncGenerator[StatusReply]:
         for is_ready in (False, True):
             yield status(
                 service(

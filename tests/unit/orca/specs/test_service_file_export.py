@@ -52,6 +52,7 @@ COMPANIONS = {
 
 def samples(kind):
     """Yield values of a type, labeled. Those of a struct set one field each, so that every field is covered."""
+    kind = getattr(kind, "__value__", kind)
     kind = getattr(kind, "__supertype__", kind)
     origin, arguments = typing.get_origin(kind), typing.get_args(kind)
     if origin is typing.Annotated:

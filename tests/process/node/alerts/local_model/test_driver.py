@@ -38,7 +38,7 @@ def config(tmp_path: Path) -> AiSection:
 @asynccontextmanager
 async def running(
     config: AiSection, answer_s: float = PATIENCE_S, clock: SetClock | None = None
-) -> AsyncGenerator[LocalModel, None]:
+) -> AsyncGenerator[LocalModel]:
     llama = LocalModel(config, clock or SetClock(), random.Random(1), command=FAKE, hung_after_s=answer_s)
     with trio.fail_after(2 * PATIENCE_S):
         async with trio.open_nursery() as nursery:

@@ -20,7 +20,7 @@ def control() -> FakeControl:
 
 
 @pytest.fixture
-async def address(control: FakeControl) -> AsyncGenerator[Address, None]:
+async def address(control: FakeControl) -> AsyncGenerator[Address]:
     async with serving(control) as addresses:
         yield addresses.tcp[0]
 

@@ -37,7 +37,7 @@ async def control() -> FakeControl:
 
 
 @pytest.fixture
-async def address(control: FakeControl) -> AsyncGenerator[tuple[str, int], None]:
+async def address(control: FakeControl) -> AsyncGenerator[tuple[str, int]]:
     async with serving(control, trusts_loopback=False) as addresses:
         yield addresses.tcp[0]
 

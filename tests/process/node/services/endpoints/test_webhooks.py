@@ -43,7 +43,7 @@ class Served:
 
 
 @pytest.fixture
-async def served() -> AsyncGenerator[Served, None]:
+async def served() -> AsyncGenerator[Served]:
     made = Served()
     async with serving(made.control, trusts_loopback=False) as addresses:
         made.address = addresses.tcp[0]

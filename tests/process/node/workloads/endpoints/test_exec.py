@@ -19,14 +19,14 @@ async def control() -> FakeControl:
 
 
 @pytest.fixture
-async def url(control: FakeControl) -> AsyncGenerator[str, None]:
+async def url(control: FakeControl) -> AsyncGenerator[str]:
     async with serving(control) as addresses:
         host, port = addresses.tcp[0]
         yield f"ws://{host}:{port}/v1/allocations/{REPLICA}/exec"
 
 
 @contextlib.asynccontextmanager
-async def session(url: str, query: str) -> AsyncGenerator[trio_websocket.WebSocketConnection, None]:
+async def session(url: str, query: str) -> AsyncGenerator[trio_websocket.WebSocketConnection]:
     host, _, rest = url.removeprefix("ws://").partition(":")
     port, _, path = rest.partition("/")
     async with await trio.open_tcp_stream(host, int(port)) as stream, trio.open_nursery() as nursery:

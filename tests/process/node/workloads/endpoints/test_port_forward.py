@@ -15,7 +15,7 @@ from tests.support.node.api.raw import serving
 
 
 @pytest.fixture
-async def client() -> AsyncGenerator[NodeClient, None]:
+async def client() -> AsyncGenerator[NodeClient]:
     async with serving(FakeControl()) as addresses:
         host, port = addresses.tcp[0]
         async with open_client(NodeAddress(host=host, port=port)) as client:

@@ -113,7 +113,7 @@ class World:
     async def run(self) -> None:
         await trio.sleep_forever()
 
-    def open_feed(self) -> "World":
+    def open_feed(self) -> World:
         return self
 
     def members(self) -> tuple[MemberView, ...]:

@@ -88,7 +88,7 @@ class Saved:
         self.member.state.backups = replace(self.member.state.known_backups, repository=record)
 
     @asynccontextmanager
-    async def read(self, item: BackupItem | None) -> AsyncGenerator[AsyncIterator[bytes], None]:
+    async def read(self, item: BackupItem | None) -> AsyncGenerator[AsyncIterator[bytes]]:
         """A volume holds its own key; `bad` cannot be read."""
         if item is None:
             async with await self.manager.create() as chunks:
@@ -96,7 +96,7 @@ class Saved:
             return
         self.read_volumes.append(item)
 
-        async def content() -> AsyncGenerator[bytes, None]:
+        async def content() -> AsyncGenerator[bytes]:
             yield item.key.encode()
 
         if item.volume == "default/bad":

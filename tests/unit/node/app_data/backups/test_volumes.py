@@ -72,7 +72,7 @@ class Kept(Admitted):
             self.file.write_bytes(b"".join([piece async for piece in pieces]))
 
     async def restore(self, *, overwrite: bool = False, create: str | None = None) -> None:
-        async def pieces() -> AsyncGenerator[bytes, None]:
+        async def pieces() -> AsyncGenerator[bytes]:
             for piece in packed_files(self.file, KEY):
                 yield piece
 
@@ -198,7 +198,7 @@ OUT = "../../../../outside"
 """As seen from where a volume is unpacked."""
 
 
-async def tar_of(*entries: Entry) -> AsyncGenerator[bytes, None]:
+async def tar_of(*entries: Entry) -> AsyncGenerator[bytes]:
     packed = io.BytesIO()
     with tarfile.open(fileobj=packed, mode="w:gz") as tar:
         for name, kind, link in entries:
@@ -245,7 +245,7 @@ async def test_restore_holds_its_volume_exclusively(tmp_path: Path) -> None:
     world, begun, go_on = Kept(tmp_path), trio.Event(), trio.Event()
     world.use_key()
 
-    async def slowly() -> AsyncGenerator[bytes, None]:
+    async def slowly() -> AsyncGenerator[bytes]:
         begun.set()
         await go_on.wait()
         async for piece in tar_of(TOP):

@@ -53,7 +53,7 @@ class Watched:
         self.events: list[tuple[Severity, str]] = []
         self.metrics: list[Mapping[str, float]] = []
 
-    async def run(self, nvml: Replay, polls: int = 3) -> "Watched":
+    async def run(self, nvml: Replay, polls: int = 3) -> Watched:
         def found(facts: tuple[GpuFacts, ...]) -> None:
             self.models = [one.model for one in facts]
             if watch.readings and not any(watch.readings is one for one in seen):
