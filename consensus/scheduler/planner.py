@@ -22,6 +22,7 @@ from consensus.scheduler.placement.capacity import NodeTable
 from consensus.scheduler.placement.feasible import AllowedNodes, Blocker, Infeasibility, check_node, patience_ms
 from consensus.scheduler.placement.rank import choose_nodes
 from consensus.scheduler.placement.volumes import bounds_after, volume_bounds
+from consensus.scheduler.reconciliation.file_handover import yielding_replicas
 from consensus.scheduler.reconciliation.global_services import reconcile_global
 from consensus.scheduler.reconciliation.reconcile import ReconcileResult, leftovers, reconcile
 from consensus.scheduler.reconciliation.rollout_progress import evaluate_rollout
@@ -163,6 +164,7 @@ class Planner:
     ) -> None:
         """Add the changes that `record` needs to `draft`."""
         need = _reconcile(situation, record, ids, draft)
+        yielding = yielding_replicas(situation, record, need.stops)
         room = max(0, changes_max - draft.size())
         again: list[Allocation] = []
         lack = Blocker()
@@ -195,12 +197,12 @@ class Planner:
             draft.placements += [*again, *placed]
             if again or placed:
                 draft.volumes.update(one.id for one in local_volumes(record.spec))
-            draft.stops += need.stops
+            draft.stops += (*need.stops, *yielding)
             draft.evictions += evictions
 
         if (wake_at_ms := earliest(wake, need.matures_at_ms, need.changes_at_ms)) is not None:
             self._reviews.wakes[record.id] = wake_at_ms
-        changes = need.slots or need.base_slots or need.stops or need.forgets or record.id in draft.results
+        changes = need.slots or need.base_slots or need.stops or yielding or need.forgets or record.id in draft.results
         acts = changes or obstacle.reason or need.is_moving or update is not None
         is_steady = (need.is_settled or record.rollout.state is RolloutState.FAILED) and not changes and update is None
         is_repairing = (

@@ -200,10 +200,18 @@ class JobResult(Record, frozen=True, kw_only=True):
     exit_code: int | None = None
 
 
+class FormerNodes(Record, frozen=True, kw_only=True):
+    """The nodes on which replicas with the container `key` have run; see `succession`."""
+
+    key: str
+    nodes: tuple[NodeId, ...]
+
+
 class ServiceRecord(Record, frozen=True, kw_only=True):
     """One service. `revisions` are those available for rollback, oldest first.
 
     The last one is the current revision. For `approved` and `home` (schema 3), see `approvals` and `host_ties`.
+    `former_nodes` has schema 8.
     """
 
     id: ServiceId
@@ -217,6 +225,7 @@ class ServiceRecord(Record, frozen=True, kw_only=True):
     approved: tuple[str, ...] = ()
     results: tuple[JobResult, ...] = ()
     home: NodeId | None = None
+    former_nodes: FormerNodes | None = None
 
     @property
     def current(self) -> RevisionRecord:

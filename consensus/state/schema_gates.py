@@ -57,4 +57,5 @@ class SchemaGate:
     SENT_FILES: Final = 8  # every node updates the tracked files that a revision names
     BACKSTOP: Final = 8  # a host gets rules that outlast its daemon, and that 0.6.0 would never remove
     WEBHOOK_EXPIRY: Final = 8  # a webhook ends when its token expires
+    OWN_FILES: Final = 8  # a service records where its replicas have left their files, and every node hands them over
     PATCHES: Final = 8  # standbys apply patches, and every leader counts them in an election

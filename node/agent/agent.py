@@ -14,11 +14,12 @@ import msgspec
 import trio
 
 from node.agent.handover.driver import Handover
+from node.agent.handover.policy import staying_nodes
 from node.agent.host_address import HostAddress
 from node.agent.host_check.driver import HostCheck
 from node.agent.node_info import announce, api_url, own_facts
 from node.agent.oom_protection import protect_daemon
-from node.agent.shutdown import drain_node, hand_over_if_host_stops, stop_when_left
+from node.agent.shutdown import drain_node, stop_when_left, will_containers_stop
 from node.agent.uninstall import uninstall_report
 from node.alerts.event_retention import RetainedEvents
 from node.alerts.local_model.driver import LocalModel
@@ -229,13 +230,22 @@ class Agent:
             if proxy_nursery is not None:  # only a daemon with a process of its own can reload
                 nursery.start_soon(self._address.watch, cluster.membership.announce_move, self._reload)
             await self._stop.wait()
-            await hand_over_if_host_stops(Handover(context, cluster, self._ingress))
-            await drain_node(cluster.local_node, self._ingress, self._proxy, is_reachable=not self._address.problem())
+            await self._step_down()
             if cluster.has_left:
                 await self._decommission.stop_replicas()
             nursery.cancel_scope.cancel()
         if cluster.has_left or await trio.Path(context.data_path, REQUEST).exists():
             await self._clean_up_host()
+
+    async def _step_down(self) -> None:
+        """Leave this node's clients to other nodes, and its roles too if the host shuts down."""
+        context, cluster = self._context, self._cluster
+        is_host_stopping = await will_containers_stop()
+        if is_host_stopping:
+            await Handover(context, cluster, self._ingress).run()
+        await drain_node(cluster.local_node, self._ingress, self._proxy, is_reachable=not self._address.problem())
+        if is_host_stopping:  # only now have the replicas had their last request
+            await self._workloads.send_files_ahead(staying_nodes(context.identity.node, context.observed.nodes))
 
     async def _clean_up_host(self) -> None:
         """Remove the rules, processes and mounts that nothing needs any more, and report what is left."""

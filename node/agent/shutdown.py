@@ -11,7 +11,6 @@ from typing import Final
 import structlog
 import trio
 
-from node.agent.handover.driver import Handover
 from node.cluster.fact_publisher import LocalNode
 from node.ingress.setup import Ingress
 from node.proxy.server import ProxyServer
@@ -34,10 +33,9 @@ async def stop_when_left(left: trio.Event, stop: trio.Event) -> None:
     stop.set()
 
 
-async def hand_over_if_host_stops(handover: Handover) -> None:
-    """Hand over this node's roles if its containers are about to stop too."""
-    if not socket_handoff().has_successor and await is_host_shutting_down():
-        await handover.run()
+async def will_containers_stop() -> bool:
+    """Return whether the containers are about to stop too, so that other nodes must take over."""
+    return not socket_handoff().has_successor and await is_host_shutting_down()
 
 
 async def drain_node(node: LocalNode, ingress: Ingress, proxy: ProxyServer, *, is_reachable: bool) -> None:

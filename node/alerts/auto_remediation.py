@@ -15,7 +15,7 @@ from orca.clock_rng_ids import Clock
 from orca.config import AutoRemediateSection
 from orca.errors import OrcaError
 from orca.model.alert import AlertState
-from orca.model.core_api_view import ChangeRequest, DeployRequest, RollbackRequest, ScaleRequest
+from orca.model.core_api_view import DeployRequest, RestartRequest, RollbackRequest, ScaleRequest
 from orca.model.remedy import Remedy, RemedyAction
 from orca.model.roles_and_ca_states import ApiRole
 from orca.model.units import WallMs
@@ -90,7 +90,7 @@ class AutoRemediator:
             case RemedyAction.ROLLBACK:
                 await changes.rollback(service, RollbackRequest(revision=remedy.revision), by=author)
             case RemedyAction.RESTART:
-                await changes.restart(service, ChangeRequest(), by=author)
+                await changes.restart(service, RestartRequest(), by=author)
             case RemedyAction.SCALE:
                 assert remedy.replicas is not None, "a scale remedy has a replica count"
                 await changes.scale(service, ScaleRequest(replicas=remedy.replicas), by=author)

@@ -44,6 +44,7 @@ class Purpose(enum.Enum):
     SEED = "seed"
     SENT_FILES = "sent_files"
     WAITS = "waits"
+    OWN_FILES = "own_files"
 
     @property
     def priority(self) -> Priority:

@@ -21,6 +21,7 @@ from consensus.state.commands import (
 from consensus.state.commands.services_and_plans import RemoveServices, RollbackProject
 from consensus.state.records import RevisionRecord
 from consensus.state.releases import next_release, restored_revisions
+from consensus.state.succession import restarted_template
 from consensus.state.traffic_claims import REMEDIATION_ACTOR, limited_projects
 from node.app_data.restores.sources import SourceFinder
 from node.app_data.volumes.api_operations import StorageService
@@ -45,6 +46,7 @@ from orca.model.core_api_view import (
     ChangeReply,
     ChangeRequest,
     DeployRequest,
+    RestartRequest,
     RollbackRequest,
     ScaleRequest,
 )
@@ -121,16 +123,17 @@ class ServiceOperations:
         )
         return _with_warnings(await self._simple(StartService, service, request, by), warnings)
 
-    async def restart(self, service: ServiceId, request: ChangeRequest, *, by: Author) -> ChangeReply:
+    async def restart(self, service: ServiceId, request: RestartRequest, *, by: Author) -> ChangeReply:
         """Replace all replicas, following the service's deploy strategy."""
-        record = require_service(self._replica.state, service)
-        return await self._change(
-            RestartService(
-                **self._proposer.stamp(by, request.request_id),
-                service=service,
-                template=f"{request_to_command.template_for(record, record.spec)}+{self._proposer.request_id()}",
-            )
-        )
+        state = self._replica.state
+        record = require_service(state, service)
+        tag = self._proposer.request_id()
+        if request.is_fresh:
+            template = f"{request_to_command.template_for(record, record.spec)}+{tag}"
+        else:
+            template = restarted_template(state, record.current.template, tag)
+        stamp = self._proposer.stamp(by, request.request_id)
+        return await self._change(RestartService(**stamp, service=service, template=template))
 
     async def promote(self, service: ServiceId, request: ChangeRequest, *, by: Author) -> ChangeReply:
         """Promote a canary or blue-green revision."""

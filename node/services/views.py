@@ -91,6 +91,7 @@ def allocation_view(
         endpoints=status.endpoints,
         progress=status.progress,
         health=status.health,
+        has_immovable_files=status.has_immovable_files,
         fence=fence,
     )
 

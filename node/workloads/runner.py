@@ -34,6 +34,9 @@ from node.workloads.health.probe_runner import HealthDriver, exec_through
 from node.workloads.health.probe_selection import ProbeSet, during_update, probes_of, with_port_gate
 from node.workloads.log_archive.recorder import LogRecorder
 from node.workloads.member_readiness import ReadinessGate
+from node.workloads.own_files.keeper import FileKeeper
+from node.workloads.own_files.search import FileSearch
+from node.workloads.own_files.survey import Survey
 from node.workloads.reconciler.driver import ReconcilerDriver
 from node.workloads.reconciler.events_and_effects import (
     Assignment,
@@ -50,7 +53,6 @@ from node.workloads.reconciler.machine import Reconciler
 from node.workloads.reconciler_adapter import AssignmentTracker, affects_routes, is_final, verdict_of
 from node.workloads.singletons.setup import make_singletons
 from node.workloads.start_preparation import WorkloadBuilder
-from node.workloads.stray_data import StrayData
 from orca.model.allocation import Allocation, AllocationStatus, Endpoint, Phase
 from orca.model.event import EventKind, Severity
 from orca.model.healthcheck import Healthcheck
@@ -114,9 +116,14 @@ class ReplicaRunner:
         self.members = MemberDriver(node, cluster.replica, self._observed)
         self._without_shell: set[AllocationId] = set()
         self.probation = Probation(self._publish_again)
-        self.stray_data = StrayData(
+        self.file_search = FileSearch(
             node, lambda: cluster.replica.state, self._observed, self._publish_again, clock.wall, context.environment
         )
+        self.file_keeper: FileKeeper | None = None
+        if docker is not None:
+            docker.keeper = self.file_keeper = FileKeeper(
+                context, cluster, docker, self.file_search, self._publish_again
+            )
         self.early = None if docker is None else EarlyCreation(node, lambda: cluster.replica.state, docker, builder)
         machine = Reconciler(node, config.reconciler, context.rng(), finished)
         self.reconciler = ReconcilerDriver(machine, runtimes, self, clock, config.reconciler, attached.launch)
@@ -136,7 +143,7 @@ class ReplicaRunner:
         match effect:
             case StartProbes():
                 self._begin_probation(effect)
-                self.stray_data.note_start(effect.allocation, effect.spec)
+                self.file_search.note_start(effect.allocation, effect.spec)
                 (self._start_probes if effect.spec.postgres is None else self._start_member)(effect)
             case StopProbes():
                 self.members.stop(effect.allocation)
@@ -147,7 +154,9 @@ class ReplicaRunner:
                 self.singletons.on_status(effect.status)
             case StatusDropped():
                 self.probation.forget(effect.allocation)
-                self.stray_data.forget(effect.allocation)
+                self.file_search.forget(effect.allocation)
+                if self.file_keeper is not None:
+                    self.file_keeper.offers.forget(effect.allocation)
                 self._without_shell.discard(effect.allocation)
                 self._observed.drop_status(effect.allocation)
                 self._cluster.membership.drop_status(effect.allocation)
@@ -240,9 +249,7 @@ class ReplicaRunner:
             status = msgspec.structs.replace(status, address=self._traffic.address_of(status.allocation))
         if status.allocation in self._without_shell:
             status = msgspec.structs.replace(status, lacks_shell=True)
-        status = msgspec.structs.replace(
-            status, stray_directories=self.stray_data.directories.get(status.allocation, ())
-        )
+        status = self._with_own_files(status)
         if container := self._container_with_volumes(status):
             status = msgspec.structs.replace(status, container=container)
         before = self._observed.statuses.get(status.allocation)
@@ -254,6 +261,16 @@ class ReplicaRunner:
         if affects_routes(before, status):
             self._traffic.publish_statuses()
         self._cluster.replica.observed_state_changed()
+
+    def _with_own_files(self, status: AllocationStatus) -> AllocationStatus:
+        survey = self.file_search.surveys.get(status.allocation, Survey())
+        record = self._cluster.replica.state.services.get(status.service)
+        return msgspec.structs.replace(
+            status,
+            stray_directories=survey.directories if record is not None and record.spec.fails_over else (),
+            has_immovable_files=bool(survey.directories) and not survey.is_movable,
+            yields_to=None if self.file_keeper is None else self.file_keeper.offers.yields_to.get(status.allocation),
+        )
 
     def _is_new(self, allocation: AllocationId) -> bool:
         state = self._cluster.replica.state

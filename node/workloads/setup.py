@@ -1,6 +1,7 @@
 """Build the workloads feature: local replicas with their images, storage, GPUs, logs and exec."""
 
 import os
+from collections.abc import Collection
 from functools import cached_property, partial
 
 import trio
@@ -48,6 +49,7 @@ from node.workloads.runner import ReplicaRunner, Traffic
 from node.workloads.runtime_factory import Runtimes
 from node.workloads.start_preparation import WorkloadBuilder
 from orca.model.failover import WriteHold
+from orca.model.ids import NodeId
 from orca.model.sources.directories import ROOT_SUFFIX
 
 
@@ -234,6 +236,7 @@ class Workloads:
                 Purpose.SEED: self._seeder.rpc.serve,
                 Purpose.SENT_FILES: self._reviews.serve,
                 Purpose.LEASES: runner.singletons.rpc.serve,
+                **({} if runner.file_keeper is None else {Purpose.OWN_FILES: runner.file_keeper.transfer.serve}),
             },
             early_tasks={"singleton leases": runner.singletons.run, "disconnect watch": runner.isolation.run},
             tasks={
@@ -263,7 +266,7 @@ class Workloads:
             return {}
         return {
             "host disks": partial(watch_host_disks, cluster.local_node, context.data_path, docker),
-            "stray data": partial(self._runner.stray_data.run, docker),
+            "stray data": partial(self._runner.file_search.run, docker),
             "replaced containers": partial(
                 kill_replaced_containers, context, docker, self._runner.failover, lambda: cluster.replica.state
             ),
@@ -274,7 +277,14 @@ class Workloads:
         await nursery.start(self._runner.journal.run)
         await nursery.start(self._runner.health.run)
         await nursery.start(self._runner.probation.run)
+        if self._runner.file_keeper is not None:
+            await nursery.start(self._runner.file_keeper.run)
         await nursery.start(self._runner.reconciler.run)
+
+    async def send_files_ahead(self, staying: Collection[NodeId]) -> None:
+        """Prepare for a shutdown of the host, which the nodes in `staying` outlast."""
+        if self._runner.file_keeper is not None:
+            await self._runner.file_keeper.send_ahead(staying)
 
     def runtime_tasks(self) -> Tasks:
         """Return the tasks that watch the runtimes; start them once the reconciler has its assignments."""

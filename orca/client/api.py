@@ -43,6 +43,7 @@ from orca.model.core_api_view import (
     ImageBuild,
     LogRecord,
     NodeSilence,
+    RestartRequest,
     RollbackRequest,
     ScaleRequest,
     ServicesReply,
@@ -182,9 +183,11 @@ class NodeClient(NodeReads, CallGroup):
         """Discard a service's lost volumes and start it."""
         return await self._change(service, "/accept-empty")
 
-    async def restart(self, service: ServiceId) -> ChangeReply:
-        """Replace all replicas with new ones of the same revision."""
-        return await self._change(service, "/restart")
+    async def restart(self, service: ServiceId, *, is_fresh: bool = False) -> ChangeReply:
+        """Replace all replicas with new ones of the same revision. Fresh ones start from the image alone."""
+        return await self._write(
+            "POST", service_path(service, "/restart"), ChangeReply, RestartRequest(is_fresh=is_fresh)
+        )
 
     async def promote(self, service: ServiceId) -> ChangeReply:
         """Promote the canary or green revision."""

@@ -16,6 +16,7 @@ async def restart_services(
     names: Sequence[str],
     report: Report,
     *,
+    is_fresh: bool = False,
     is_detached: bool = False,
     timeout_s: float | None = None,
 ) -> ChangeOutcome:
@@ -26,7 +27,8 @@ async def restart_services(
     services = resolve_services(names, (await client.services()).services)
     latest: dict[ServiceId, ServiceChange] = {}  # a dependent can be restarted both by name and with its dependency
     for service in services:
-        latest |= {change.service: change for change in (await client.restart(service.id)).changes}
+        reply = await client.restart(service.id, is_fresh=is_fresh)
+        latest |= {change.service: change for change in reply.changes}
     changes = tuple(latest.values())
     goals = tuple(Goal(service=change.service, kind=GoalKind.HEALTHY, revision=change.revision) for change in changes)
     return await finish(client, changes, goals, report, is_detached=is_detached, timeout_s=timeout_s)

@@ -71,6 +71,7 @@ class AllocationView(_View, frozen=True):
 
     If its node is unreachable, `silent_ms` is the age of the last report. `fence` is a singleton's fencing token.
     `is_unknown` means that its node cannot observe it, because the runtime is unavailable.
+    `has_immovable_files` means that its data outside its volumes would not reach a successor on another node.
     """
 
     id: AllocationId
@@ -96,6 +97,7 @@ class AllocationView(_View, frozen=True):
     fence: LeaseEpoch | None = None
     health: Health | None = None
     is_unknown: bool = False
+    has_immovable_files: bool = False
 
 
 class RolloutView(_View, frozen=True):
@@ -333,8 +335,15 @@ class RollbackRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_
     request_id: RequestId | None = None
 
 
+class RestartRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
+    """Replaces all replicas. If it `is_fresh`, the new ones lack the files that the old wrote outside their volumes."""
+
+    is_fresh: bool = False
+    request_id: RequestId | None = None
+
+
 class ChangeRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Body of a change without parameters (stop, start, restart)."""
+    """Body of a change without parameters (stop, start)."""
 
     request_id: RequestId | None = None
 

@@ -1,5 +1,6 @@
 """Print a release's interface: `PYTHONPATH=CHECKOUT python -P tests/recorded/interfaces.py api|exports`."""
 
+import annotationlib
 import enum
 import importlib
 import inspect
@@ -57,7 +58,8 @@ def arguments(value):
     if isinstance(value, enum.EnumType) or not (inspect.isclass(value) or inspect.isfunction(value)):
         return []
     try:
-        return [name for name in inspect.signature(value).parameters if name not in {"self", "args", "kwargs"}]
+        signature = inspect.signature(value, annotation_format=annotationlib.Format.STRING)
+        return [name for name in signature.parameters if name not in {"self", "args", "kwargs"}]
     except ValueError:  # a subclass of a built-in type
         return []
 

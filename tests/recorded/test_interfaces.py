@@ -1,7 +1,6 @@
 """The API names and Python exports of the last release still exist."""
 
 import importlib
-import inspect
 import json
 from functools import reduce
 from pathlib import Path
@@ -43,7 +42,7 @@ def test_released_package_exports_the_same_names_and_arguments(release, package)
     for name, arguments in EXPORTS[release][package].items():
         found = reduce(getattr, name.split("."), module)
         if arguments:
-            present = [one for one in inspect.signature(found).parameters if one in arguments]
+            present = [one for one in interfaces.arguments(found) if one in arguments]
             assert present == arguments, name
 
 

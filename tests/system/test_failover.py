@@ -16,7 +16,7 @@ from datetime import UTC, datetime
 import pytest
 
 from tests.support import tour
-from tests.support.apps.failover import failover_view, restart_daemon, wait_for_protection
+from tests.support.apps.failover import failover_view, restart_daemon
 from tests.support.apps.small_projects import FileStore
 from tests.support.hosts.cluster import member_state, running_cluster, wait_for
 from tests.support.hosts.engines import current_docker
@@ -363,7 +363,7 @@ def test_file_that_outlasts_the_hold_timeout_fails_neither_its_request_nor_anoth
     wait_for(lambda: hashlib.sha256(video).hexdigest() in digests_on_standbys(), "a standby has the whole file")
 
 
-def test_files_outside_the_volumes_are_named_before_a_move_until_they_are_called_disposable(cluster):
+def test_files_outside_the_volumes_are_named_until_they_are_called_disposable(cluster):
     files = FileStore(cluster, "files")
     owner = files.deploy()
     assert "outside its volumes" not in cluster.orca("status").out, "what it has in /tmp is no data"
@@ -382,12 +382,7 @@ def test_files_outside_the_volumes_are_named_before_a_move_until_they_are_called
     restart_daemon(owner)
     wait_for(lambda: "/srv/orders" in owner.orca("status").out, "the restarted daemon finds the directory too")
     wait_for(lambda: "/srv/orders" in cluster.orca("status").out, "the cluster learns of it again")
-    assert "/srv/orders" in cluster.orca("drain", owner.name).err
-    cluster.orca("undrain", owner.name)
 
-    wait_for_protection(files)
-    wait_for(lambda: "/srv/orders" not in cluster.orca("status").out, "the new container has no such files")
-    write_outside()
     (container,) = app_starts()
     files.deploy(disposable=["/srv/orders"])
     wait_for(lambda: "/srv/orders" not in cluster.orca("status").out, "the directory is silenced")

@@ -4,7 +4,9 @@ from collections.abc import Iterable, Iterator
 
 from consensus.scheduler.job_results import Statuses
 from consensus.state.cluster import ClusterState
+from consensus.state.succession import keeps_files
 from orca.model.allocation import DesiredStatus
+from orca.model.own_files import IMMOVABLE
 from orca.model.protection import GapKind, ProtectionGap
 from orca.model.spec import ServiceSpec
 
@@ -13,18 +15,28 @@ def stray_data_gaps(state: ClusterState, statuses: Statuses, specs: Iterable[Ser
     """Yield a gap for each service whose replicas have data outside their volumes."""
     for spec in specs:
         directories: set[str] = set()
+        is_immovable = False
         for allocation in state.allocations_of(spec.id):
             status = statuses.get(allocation.id)
             if status is not None and allocation.desired is DesiredStatus.RUNNING:
                 directories.update(status.stray_directories)
+                is_immovable = is_immovable or status.has_immovable_files
         if not directories:
             continue
+
+        problem = f"{spec.name} has files outside its volumes, in {', '.join(sorted(directories))}, which "
+        if is_immovable:
+            problem += IMMOVABLE
+        elif keeps_files(state, spec):
+            problem += "are lost in a takeover, and when a deploy changes the service"
+        else:
+            problem += "are lost when its container moves or is replaced"
 
         # The deploy that adds a volume replaces the container, so the files must be saved before it.
         yield ProtectionGap(
             kind=GapKind.STRAY_DATA,
-            problem=f"{spec.name} has files outside its volumes, in {', '.join(sorted(directories))}, which are lost "
-            "when its container moves or is replaced",
+            problem=problem,
             fix="save them with `orca cp`, and then have the app keep them in a volume. If it can do without them, "
             "list the directory in `failover.disposable`",
+            affects_moves=is_immovable or not keeps_files(state, spec),
         )

@@ -17,6 +17,7 @@ from consensus.scheduler.reconciliation.allocation_health import (
     next_healthy_at,
 )
 from consensus.scheduler.reconciliation.dependencies import UnmetDependency, pending_prerequisite, unmet_dependency
+from consensus.scheduler.reconciliation.file_handover import nodes_of_immovable_files
 from consensus.scheduler.reconciliation.rollout_pacing import (
     early_replacements,
     is_promising,
@@ -104,6 +105,8 @@ def reconcile(situation: SchedulingContext, record: ServiceRecord) -> ReconcileR
     if wait is not None and not blocked:
         slots, blocked = (), wait.reason
     moves = {one.slot: one.moves_to for one in replicas.outdated if one.moves_to is not None}
+    replaced = [one for one in (*replicas.stopping, *replicas.outdated) if one.id not in replicas.movers]
+    file_homes = nodes_of_immovable_files(situation, record, replaced)
     is_between_steps = not (slots or outdated_stops) and any(is_promising(statuses.get(one.id)) for one in kept)
     return ReconcileResult(
         slots=slots,
@@ -120,7 +123,7 @@ def reconcile(situation: SchedulingContext, record: ServiceRecord) -> ReconcileR
         matures_at_ms=next_healthy_at(situation, record, kept),
         changes_at_ms=earliest(next_change(situation, record), _old_kept_until(situation, record), repair.wake_at_ms),
         is_moving=replicas.is_moving,
-        better={one.slot: one.node for one in record.rollout.upcoming} | moves,
+        better={one.slot: one.node for one in record.rollout.upcoming} | file_homes | moves,
     )
 
 
@@ -271,8 +274,8 @@ def _missing_slots(
         limit = wanted if stop_first else wanted + allowed_surge(record.spec)
         lacking = min(lacking, limit - occupied)
     taken = set(filled)
-    if stop_first and written_volumes(record.spec):
-        # Two allocations in one slot would share a volume, and a slot beyond `wanted` has a different one.
+    if stop_first:
+        # Two allocations in one slot would share a volume or their own files, and a slot beyond `wanted` has others.
         leaving = [one for one in replicas.stopping if not is_terminal(situation.statuses.get(one.id))]
         taken |= {one.slot for one in (*replicas.outdated, *leaving)}
         free = (slot for slot in range(wanted) if slot not in taken)

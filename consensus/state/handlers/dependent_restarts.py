@@ -6,6 +6,7 @@ from collections.abc import Collection, Iterable
 from consensus.state.cluster import ClusterState
 from consensus.state.commands.base import Change
 from consensus.state.handlers.revisions import add_revision, next_revision
+from consensus.state.succession import restarted_template
 from orca.model.core_api_view import ServiceChange
 from orca.model.ids import ServiceId, StateRevision, display_name, service_id
 from orca.model.spec import ServiceSpec
@@ -41,7 +42,7 @@ def restart_dependents(
     changes = {}
     for service, leader in dependents_to_restart(specs, replaced).items():
         record = state.services[service]
-        template = f"{record.current.template.partition('+')[0]}+d{at}"
+        template = restarted_template(state, record.current.template, f"d{at}")
         cause = f"restart with {display_name(leader)}"
         changes[service] = add_revision(state, next_revision(state, record.spec, template, cause, command))
     return changes

@@ -14,6 +14,7 @@ from consensus.state.handlers.volumes import settle_volumes
 from consensus.state.host_ties import settle_home
 from consensus.state.records import RemovedSpec
 from consensus.state.schema_gates import SchemaGate
+from consensus.state.succession import remember_nodes
 from consensus.state.transfer_queries import barred_nodes
 from consensus.state.volume_queries import has_home_elsewhere
 from orca.model.allocation import Allocation, DesiredStatus
@@ -44,6 +45,7 @@ def apply_plan(state: ClusterState, at: StateRevision, plan: CommitPlan) -> Hand
         if plan.is_balanced and settings.rebalancing is Rebalancing.ONCE:
             settings = msgspec.structs.replace(settings, rebalancing=Rebalancing.NEVER)
         state.settings = settings
+    remember_nodes(state, [state.allocations[allocation] for allocation in plan.forgets])
     for allocation in dict.fromkeys(plan.forgets):
         del state.allocations[allocation]
     for service, results in plan.results.items():

@@ -83,6 +83,7 @@ from consensus.state.secret_pins import (
     pins_of,
     replica_pins,
 )
+from consensus.state.succession import restarted_template
 from orca.model.core_api_view import ChangeAction, RolloutState, ServiceChange
 from orca.model.ids import ProjectName, ServiceId, StateRevision, display_name
 from orca.model.job_derivation import is_run
@@ -284,7 +285,7 @@ def _template_with_secrets(
     state: ClusterState, at: StateRevision, record: ServiceRecord, entry: SpecEntry, pins: Pins
 ) -> str:
     """Return the template of a deploy. Replicas follow their template, so one never stands for two sets of values."""
-    template, base = _next_template(record, entry), record.base
+    template, base = _next_template(state, record, entry), record.base
     others = [one for one in record.revisions if not has_same_secrets(state, one, entry.spec, pins)]
     if state.schema < SchemaGate.SECRET_PINS or not others:
         return template
@@ -303,7 +304,7 @@ def is_up_to_date(record: ServiceRecord, spec: ServiceSpec) -> bool:
     )
 
 
-def _next_template(record: ServiceRecord, entry: SpecEntry) -> str:
+def _next_template(state: ClusterState, record: ServiceRecord, entry: SpecEntry) -> str:
     # A restart gives an unchanged spec a new template (`<hash>+<nonce>`), so compare only the hash: a deploy that
     # changes nothing relevant keeps the allocations. After a failure the same deploy is a retry, which needs a new
     # template to replace the failed allocations.
@@ -311,7 +312,7 @@ def _next_template(record: ServiceRecord, entry: SpecEntry) -> str:
     if present.partition("+")[0] != entry.template:
         return entry.template
     if record.rollout.state is RolloutState.FAILED and not record.is_stopped:
-        return f"{entry.template}+r{record.current.revision + 1}"
+        return restarted_template(state, present, f"r{record.current.revision + 1}")
     return present
 
 

@@ -3,6 +3,7 @@
 import math
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from pathlib import Path
 
 import trio
 
@@ -36,6 +37,8 @@ class Record:
     addresses: Mapping[str, Attachment] = field(default_factory=dict)
     leased: frozenset[str] = frozenset()
     fresh_until: float = -math.inf
+    layer: Path | None = None
+    """Its writable layer, once that has been found."""
     changed: trio.Event = field(default_factory=trio.Event)
 
     @property

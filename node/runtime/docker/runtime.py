@@ -28,10 +28,11 @@ from node.runtime.docker.container.leftover_processes import (
     kill_leftover_processes,
 )
 from node.runtime.docker.container.mount_space import read_mount_space
-from node.runtime.docker.container.own_files import OwnFile, read_own_files
+from node.runtime.docker.container.own_files import OwnFiles
 from node.runtime.docker.container.sandbox import Sandbox
 from node.runtime.docker.container.static_addresses import StaticAddresses
 from node.runtime.docker.container.stats import StatsSampler
+from node.runtime.docker.container.writable_layer import LayerKeeper, find_layer
 from node.runtime.docker.container_state_record import Record
 from node.runtime.docker.engine.connection import Engine, deadline, engine_address
 from node.runtime.docker.engine.event_watch import CONNECT_TIMEOUT_S, SLOW_PING_TIMEOUT_S, EngineLostError, EngineWatch
@@ -173,6 +174,8 @@ class DockerRuntime:
         self._resolv_conf = ResolvConfFiles(None if spool_dir is None else spool_dir / "resolv-conf")
         self.exits = ExitHistory(self._engine, instance_filter(cluster, node))
         self.files = ContainerFiles(self._engine, self._require)
+        self.keeper: LayerKeeper | None = None
+        self._engine_root = ""
         self._oom_log = KernelOomLog()
         self._samples = StatsSampler(self._engine)
         self._watch = EngineWatch(self._engine, instance_filter(cluster, node))
@@ -279,7 +282,9 @@ class DockerRuntime:
         try:
             self._version = read_version(await self._watch.connect())
             self._engine.api_version, self._has_init = self._version.api_version, self._version.has_init
-            missing = missing_capabilities(await self.system_info())
+            information = await self.system_info()
+            missing = missing_capabilities(information)
+            self._engine_root = str(information.get("DockerRootDir", "/var/lib/docker"))
             await self._watch.follow(synced, handle)
         except EngineLostError as error:
             return was_up, f"lost the connection to Docker at {url}: {error.reason}"
@@ -571,6 +576,8 @@ class DockerRuntime:
 
     async def _start(self, record: Record) -> None:
         record.is_ending, record.fresh_until = False, -math.inf
+        if self.keeper is not None:
+            await self.keeper.before_start(record.allocation)
         self._oom_log.forget(record.container)
         await self._vacate_addresses(record)
         if self._cluster_network is not None:
@@ -637,6 +644,8 @@ class DockerRuntime:
     async def remove(self, allocation: AllocationId) -> None:
         """Remove the container, killing it if it runs. Volumes that hold data are kept."""
         self.calls.require_open()
+        if self.keeper is not None:
+            await self.keeper.before_removal(allocation)
         record = self._records.get(allocation)
         if record is not None:
             record.is_ending = True
@@ -729,9 +738,16 @@ class DockerRuntime:
         """Return the size and free space of a container's mounts at `targets`."""
         return await read_mount_space(await self._inspect_record(allocation), targets)
 
-    async def own_files(self, allocation: AllocationId) -> tuple[OwnFile, ...]:
-        """Return the files that a running container has written outside its mounts."""
-        return await read_own_files(await self._inspect_record(allocation))
+    async def own_files(self, allocation: AllocationId) -> OwnFiles:
+        """Return the place of the files that a container has written outside its mounts."""
+        container = await self._inspect_record(allocation)
+        record = self._require(allocation)
+        if record.layer is None:
+            try:
+                record.layer = await find_layer(self._engine, container, self._engine_root)
+            except DockerApiError as refusal:
+                raise self._convert_error(record, "find the files of", refusal) from refusal
+        return OwnFiles(container=container, layer=record.layer)
 
     async def endpoints(self, allocation: AllocationId) -> tuple[Endpoint, ...]:
         """Return the container's ports at its bridge address; empty unless it is running."""

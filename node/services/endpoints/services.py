@@ -31,6 +31,7 @@ from orca.model.core_api_view import (
     ChangeRequest,
     HistoryReply,
     NodeView,
+    RestartRequest,
     RollbackRequest,
     ScaleRequest,
     ServiceReply,
@@ -197,8 +198,8 @@ class ServiceEndpoints:
     async def accept_empty(self, call: Call[NoQuery, ChangeRequest]) -> ChangeReply:
         return await self.operations.accept_empty(_service(call), call.body, by=call.author)
 
-    @_action("restart", "restart_service", "Replace all replicas")
-    async def restart(self, call: Call[NoQuery, ChangeRequest]) -> ChangeReply:
+    @_action("restart", "restart_service", "Replace all replicas", RestartRequest)
+    async def restart(self, call: Call[NoQuery, RestartRequest]) -> ChangeReply:
         return await self.operations.restart(_service(call), call.body, by=call.author)
 
     @_action("promote", "promote_service", "Promote a canary or blue-green revision")

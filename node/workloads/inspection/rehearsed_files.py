@@ -17,6 +17,7 @@ from node.app_data.backups.tar_summary import printable
 from node.app_data.volumes.transfer.local_volumes import on_disk
 from node.core.wakeup import Wakeup
 from node.runtime.docker import DockerRuntime
+from node.runtime.docker.container.own_files import in_search_thread
 from node.workloads.inspection.data_use import FileUse, unused_data
 from node.workloads.inspection.use_watch import UseWatch
 from orca.errors import ConflictError, InstanceNotFoundError
@@ -100,13 +101,16 @@ class RehearsedFiles:
 
     async def _container_files(self, preview: ProjectName) -> set[PurePosixPath]:
         """Return the files that the local replicas have written outside their volumes."""
+        if self._docker is None:
+            return set()
         state = self._state()
         paths: set[PurePosixPath] = set()
         for record in services_of(state, preview):
             for replica in state.allocations_of(record.id):
                 with suppress(InstanceNotFoundError):  # it runs on another node, or is not a container
-                    files = () if self._docker is None else await self._docker.own_files(replica.id)
-                    paths.update(PurePosixPath(file.path) for file in files)
+                    own_files = await self._docker.own_files(replica.id)
+                    listing = await in_search_thread(own_files.list_files)
+                    paths.update(PurePosixPath(file.path) for file in listing.files)
         return paths
 
     def _stop_watching(self) -> None:

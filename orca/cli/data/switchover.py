@@ -64,7 +64,7 @@ async def switchover_command(
                 for loss in found.losses_of_a_move:
                     session.console.warning(clean(loss))
                 if not is_sure:
-                    await confirm_in_thread(session.console, "Switch over, and lose those files?")
+                    await confirm_in_thread(session.console, "Switch over, without those files?")
             await _switch_project(session, client, found, request, timeout_s or SWITCHOVER_S)
         else:
             await _switch_database(session, client, found, request, timeout_s or SWITCHOVER_S)

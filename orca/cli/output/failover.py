@@ -9,7 +9,8 @@ from orca.model.conditions import failover_remarks
 from orca.model.core_api_view import ServiceView
 from orca.model.failover import DEFAULT_SNAPSHOT_EVERY_S
 from orca.model.failover_view import WAIT_MINUTES, FailoverState, FailoverView, OutputWaitView
-from orca.model.ids import display_name
+from orca.model.ids import display_name, split_service_id
+from orca.model.own_files import IMMOVABLE
 from orca.model.protection import ProtectionLevel
 from orca.model.units import format_bytes, format_duration
 from orca.model.wording import Tone
@@ -78,13 +79,15 @@ def stray_data_warnings(
     views: Iterable[FailoverView], services: Iterable[ServiceView], nodes: Collection[str]
 ) -> Iterator[str]:
     """Yield what the projects that have a replica on one of `nodes` would lose if their replicas moved."""
-    projects = set()
+    losses = {view.project: view.losses_of_a_move for view in views}
     for service in services:
-        if any(replica.node in nodes for replica in service.allocations):
-            projects.add(service.id.partition("/")[0])
-    for view in views:
-        if view.project in projects:
-            yield from map(clean, view.losses_of_a_move)
+        replicas = [replica for replica in service.allocations if replica.node in nodes]
+        project = split_service_id(service.id)[0]
+        if replicas and project in losses:
+            yield from map(clean, losses[project])
+            losses[project] = ()
+        elif any(replica.has_immovable_files for replica in replicas):
+            yield f"{display_name(service.id)} has files outside its volumes, which {IMMOVABLE}"
 
 
 def show_protection(views: Iterable[FailoverView], console: Console) -> None:

@@ -132,14 +132,24 @@ async def start_command(
     )
 
 
-@subcommand("restart", names_argument(), *wait_options(), examples=["orca restart web"])
-async def restart_command(session: Session, names: Sequence[str], is_detached: bool, timeout_s: float | None) -> int:
+@subcommand(
+    "restart",
+    names_argument(),
+    option("--fresh", "is_fresh", is_flag=True, help="Delete the files that the replicas wrote outside volumes."),
+    *wait_options(),
+    examples=["orca restart web"],
+)
+async def restart_command(
+    session: Session, names: Sequence[str], is_detached: bool, timeout_s: float | None, is_fresh: bool = False
+) -> int:
     """Replace all replicas."""
     from orca.commands.restart import restart_services
 
     return await run_change(
         session,
-        lambda client, report: restart_services(client, names, report, is_detached=is_detached, timeout_s=timeout_s),
+        lambda client, report: restart_services(
+            client, names, report, is_fresh=is_fresh, is_detached=is_detached, timeout_s=timeout_s
+        ),
     )
 
 

@@ -166,9 +166,9 @@ def test_switchover_loses_only_files_outside_the_volumes(cluster, group):
             assert wait_for_protection(project) is target
             project.client.wait_for_writes()
 
-        # An app saves its memory when it is stopped, so this tells the two kinds of loss apart.
+        # An app saves its memory when it is stopped, and the files outside its volumes move with it.
         lost = count_losses(trial, "switchover")
-        assert (lost > 0) == (trial.app.loses == "files"), f"{lost} writes are lost"
+        assert not lost, f"{lost} writes are lost"
 
     # The next step needs the control beside the apps.
     with meanwhile(make_owner, group.control, target):

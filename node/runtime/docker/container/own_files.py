@@ -1,13 +1,14 @@
-"""List the files that a running container has written outside its mounts. They are deleted with the container.
+"""List the files that a container has written outside its mounts.
 
 `docker diff` lists them too, but it walks the whole image while it locks the container, and it gives no times.
 """
 
 import os
-import re
 import stat
-from collections.abc import Iterator, Mapping
+from collections import deque
+from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import suppress
+from dataclasses import dataclass
 from datetime import datetime
 from pathlib import Path
 from typing import Any, Final, NamedTuple
@@ -23,58 +24,85 @@ _THREADS: Final = trio.CapacityLimiter(2)
 
 
 class OwnFile(NamedTuple):
-    """A regular file at `path` in the container."""
+    """A regular file at `path` in the container. It `is_public` if every user may read it."""
 
     path: str
     size_bytes: int
     changed_at_ms: WallMs
+    is_public: bool = True
 
 
-async def read_own_files(container: Mapping[str, Any]) -> tuple[OwnFile, ...]:
-    """Return the files of an inspected container; none if it does not run, or if this host cannot see into it."""
-    return await trio.to_thread.run_sync(_list_files, container, abandon_on_cancel=True, limiter=_THREADS)
+class Listing(NamedTuple):
+    """The files that a search has found, and whether it has seen all of them."""
+
+    files: tuple[OwnFile, ...] = ()
+    is_whole: bool = True
 
 
-def _list_files(container: Mapping[str, Any]) -> tuple[OwnFile, ...]:
-    process = Path("/proc", str(container["State"].get("Pid")))
-    try:
-        # The PID means another process if the engine runs in a VM.
-        if container["Id"] not in (process / "cgroup").read_text():
-            return ()
-        mounts = (process / "mountinfo").read_bytes()
-    except OSError:
-        return ()
+@dataclass(frozen=True, kw_only=True)
+class OwnFiles:
+    """The place of a container's own files. Without a `layer`, they can be listed only while it runs."""
 
-    # An overlay keeps the changes in a directory of their own. Other storage drivers mix them with the image's files.
-    top = _upper_directory(mounts) or f"{process}/root"
-    mount_points = {os.fsdecode(line.split()[4]) for line in mounts.splitlines()}
-    created_at_ms = datetime.fromisoformat(container["Created"]).timestamp() * 1000
-    return tuple(file for file in _walk(top, mount_points) if file.changed_at_ms >= created_at_ms)
+    container: Mapping[str, Any]
+    layer: Path | None
+
+    @property
+    def is_running(self) -> bool:
+        """Whether the container runs."""
+        return bool(self.container["State"].get("Running"))
+
+    @property
+    def has_run(self) -> bool:
+        """Whether the container has ever started."""
+        return bool(self.container["State"].get("Status") != "created")
+
+    def list_files(self, skipped: Collection[str] = ()) -> Listing:
+        """Return the files, except for those in the `skipped` directories. It blocks; see `in_search_thread`."""
+        if self.layer is not None:
+            return list_directory(self.layer, skipped)
+
+        # Other storage drivers mix the container's files with those of its image.
+        process = Path("/proc", str(self.container["State"].get("Pid")))
+        try:
+            # The PID means another process if the engine runs in a VM.
+            if self.container["Id"] not in (process / "cgroup").read_text():
+                return Listing()
+            mounts = (process / "mountinfo").read_bytes()
+        except OSError:
+            return Listing()
+        mount_points = [os.fsdecode(line.split()[4]) for line in mounts.splitlines()]
+        listing = list_directory(process / "root", (*mount_points, *skipped))
+        created_at_ms = datetime.fromisoformat(self.container["Created"]).timestamp() * 1000
+        return listing._replace(files=tuple(file for file in listing.files if file.changed_at_ms >= created_at_ms))
 
 
-def _upper_directory(mounts: bytes) -> str:
-    found = re.search(rb"^(?:\S+ ){4}/ .* - overlay .*\bupperdir=([^,\s]+)", mounts, re.MULTILINE)
-    if found is None or not os.path.isdir(found[1]):  # noqa: PTH112 - the path is bytes
-        return ""
-    return os.fsdecode(found[1])
+async def in_search_thread[T](search: Callable[[], T]) -> T:
+    """Run a function that lists a container's files, or looks at each of them."""
+    return await trio.to_thread.run_sync(search, abandon_on_cancel=True, limiter=_THREADS)
 
 
-def _walk(top: str, mount_points: set[str]) -> Iterator[OwnFile]:
-    """Yield the regular files below `top`, without following links."""
-    directories = [""]
+def list_directory(top: Path, skipped: Collection[str]) -> Listing:
+    """Return the regular files below `top`, without following links."""
+    skipped_paths = {path.rstrip("/") for path in skipped}
+    files: list[OwnFile] = []
+    directories = deque([""])
     entries_seen = 0
-    while directories and entries_seen < ENTRIES_MAX:
-        directory = directories.pop(0)
+    while directories:
+        directory = directories.popleft()
         for name, status in _entries(f"{top}{directory}/"):
             entries_seen += 1
+            if entries_seen > ENTRIES_MAX:
+                return Listing(tuple(files), is_whole=False)
             path = f"{directory}/{name}"
-            if path in mount_points:
+            if path in skipped_paths:
                 continue
             if stat.S_ISDIR(status.st_mode):
                 directories.append(path)
             elif stat.S_ISREG(status.st_mode):
                 # An app can set the time of modification, as an unpacked archive does, but not this one.
-                yield OwnFile(path, status.st_size, WallMs(status.st_ctime_ns // 1_000_000))
+                changed_at_ms = WallMs(status.st_ctime_ns // 1_000_000)
+                files.append(OwnFile(path, status.st_size, changed_at_ms, bool(status.st_mode & stat.S_IROTH)))
+    return Listing(tuple(files))
 
 
 def _entries(directory: str) -> Iterator[tuple[str, os.stat_result]]:

@@ -10,12 +10,14 @@ from consensus.scheduler.forecast import Forecast
 from consensus.verdict.views import views_with_protection
 from node.app_data.endpoints.switchover import switchover_plan
 from node.monitoring.doctor.project_checks import stray_data_findings
-from node.runtime.docker.container.own_files import OwnFile
+from node.runtime.docker.container.own_files import Listing, OwnFile, list_directory
 from node.store.data_directory import DataDirectory
 from node.store.lmdb_environment import Environment
 from node.store.transaction import Database
-from node.workloads.stray_data import StrayData, end_of_start, stray_directories
+from node.workloads.own_files.search import FileSearch
+from node.workloads.own_files.survey import Start, end_of_start, survey_files
 from orca.model.allocation import AllocationStatus
+from orca.model.own_files import MOVED_BYTES_MAX
 from orca.model.postgres import SwitchoverRequest
 from tests.support.consensus.scheduler.failover_world import FailoverWorld
 from tests.unit.node.services.test_node_loss import about, predict
@@ -32,10 +34,16 @@ def environment(tmp_path):
         yield opened
 
 
-def found(*paths, at_ms=LATER_MS, size_bytes=1, status=STATUS, disposable=(), opened_at_ms=None):
-    files = [OwnFile(path, size_bytes, at_ms) for path in paths]
-    start_ended_ms = end_of_start(status.started_at_ms, status.ready_since_ms, opened_at_ms)
-    return stray_directories(files, disposable, status.started_at_ms, start_ended_ms)
+def surveyed(
+    *paths, at_ms=LATER_MS, size_bytes=1, status=STATUS, opened_at_ms=None, inherited_at_ms=None, is_public=True
+):
+    files = [OwnFile(path, size_bytes, at_ms, is_public) for path in paths]
+    ended_at_ms = end_of_start(status.started_at_ms, status.ready_since_ms, opened_at_ms)
+    return survey_files(files, Start(status.started_at_ms, ended_at_ms, inherited_at_ms))
+
+
+def found(*paths, **facts):
+    return surveyed(*paths, **facts).directories
 
 
 async def found_by_new_daemon(environment, files, **times):
@@ -45,18 +53,19 @@ async def found_by_new_daemon(environment, files, **times):
     observed = SimpleNamespace(statuses={status.allocation: replace(status, **times)})
     has_searched = trio.Event()
     now_ms = times["ready_since_ms"] + 60_000
-    search = StrayData(status.node, lambda: world.state, observed, lambda _: None, lambda: now_ms, environment)
+    search = FileSearch(
+        status.node, lambda: world.state, observed, lambda _: has_searched.set(), lambda: now_ms, environment
+    )
 
     async def own_files(_allocation):
         await trio.lowlevel.checkpoint()
-        has_searched.set()
-        return files
+        return SimpleNamespace(layer=None, list_files=lambda _skipped: Listing(tuple(files)))
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(search.run, SimpleNamespace(own_files=own_files))
         await has_searched.wait()
         nursery.cancel_scope.cancel()
-    return search.directories.get(status.allocation, ())
+    return search.surveys[status.allocation].directories
 
 
 @pytest.mark.parametrize(
@@ -76,9 +85,23 @@ def test_data_is_named_by_its_directory_and_caches_and_logs_are_not(paths, direc
     assert found(*paths) == directories
 
 
-def test_what_a_start_writes_is_not_data_but_what_an_earlier_run_wrote_is():
-    assert found("/etc/app/generated.conf", at_ms=READY_MS) == ()
-    assert found("/app/db", at_ms=STARTED_MS - 60_000) == ("/app",)
+@pytest.mark.parametrize(
+    ("path", "facts", "directories"),
+    [
+        ("/app/secret.key", {}, ("/app",)),
+        ("/etc/ssh/host_key", {"is_public": False}, ("/etc/ssh",)),
+        ("/etc/app/generated.conf", {}, ()),
+        ("/etc/shadow", {"is_public": False}, ()),
+        ("/app/config.js", {"inherited_at_ms": STARTED_MS - 500}, ()),
+        ("/app/secret.key", {"inherited_at_ms": STARTED_MS - 500, "at_ms": STARTED_MS - 600}, ("/app",)),
+        ("/etc/app/generated.conf", {"inherited_at_ms": STARTED_MS - 500, "at_ms": STARTED_MS - 600}, ()),
+    ],
+)
+def test_what_a_start_writes_is_data_unless_it_is_configuration_or_the_next_start_writes_it_again(
+    path, facts, directories
+):
+    survey = surveyed(path, **{"at_ms": READY_MS} | facts)
+    assert (survey.directories, survey.is_writing) == (directories, False)
 
 
 @pytest.mark.parametrize(("after_ms", "directories"), [(-3000, ()), (400, ()), (9000, ()), (11_000, ("/etc/app",))])
@@ -87,11 +110,14 @@ def test_entrypoint_may_still_write_although_a_replica_without_a_health_check_is
     assert found("/etc/app/generated.conf", at_ms=STARTED_MS + after_ms, status=ready_at_once) == directories
 
 
-@pytest.mark.parametrize(("after_ms", "directories"), [(1900, ()), (2100, ("/srv/orders",))])
-def test_what_an_app_writes_once_it_listens_is_data_even_in_its_first_seconds(after_ms, directories):
+@pytest.mark.parametrize(("after_ms", "is_writing"), [(1900, False), (2100, True)])
+def test_app_writes_for_its_clients_once_it_listens_even_in_its_first_seconds(after_ms, is_writing):
     ready_at_once = replace(STATUS, ready_since_ms=STARTED_MS + 300)
     at_ms = STARTED_MS + after_ms
-    assert found("/srv/orders/1", at_ms=at_ms, status=ready_at_once, opened_at_ms=STARTED_MS + 2000) == directories
+    assert (
+        surveyed("/srv/orders/1", at_ms=at_ms, status=ready_at_once, opened_at_ms=STARTED_MS + 2000).is_writing
+        == is_writing
+    )
 
 
 async def test_restart_of_the_daemon_does_not_hide_what_clients_stored_right_after_the_start(environment):
@@ -120,26 +146,41 @@ async def test_damaged_record_of_starts_does_not_stop_the_search(environment, re
 def test_start_that_no_daemon_has_recorded_does_not_last_until_the_replica_is_adopted():
     adopted_ms = STARTED_MS + 86_400_000
     adopted = replace(STATUS, ready_since_ms=adopted_ms)
-    assert found("/app/db", at_ms=STARTED_MS + 3_600_000, status=adopted, opened_at_ms=adopted_ms) == ("/app",)
+    assert surveyed("/app/db", at_ms=STARTED_MS + 3_600_000, status=adopted, opened_at_ms=adopted_ms).is_writing
 
 
-def test_empty_and_disposable_files_are_not_data():
+def test_empty_files_are_not_data():
     assert found("/app/ready", size_bytes=0) == ()
-    assert found("/app/thumbs/a", "/app/thumbs2/a", disposable=["/app/thumbs/"]) == ("/app/thumbs2",)
 
 
-def test_status_doctor_and_a_switchover_name_the_directory():
+def test_search_does_not_enter_a_disposable_directory(tmp_path):
+    for name in ("thumbs", "thumbs2"):
+        (tmp_path / name).mkdir()
+        (tmp_path / name / "a").touch()
+    assert [file.path for file in list_directory(tmp_path, ["/thumbs/"]).files] == ["/thumbs2/a"]
+
+
+def test_only_lasting_files_count_towards_the_limit_of_a_move():
+    assert surveyed("/app/a", "/tmp/b", size_bytes=MOVED_BYTES_MAX).is_movable
+    assert not surveyed("/app/a", "/app/b", size_bytes=MOVED_BYTES_MAX).is_movable
+
+
+@pytest.mark.parametrize("is_immovable", [False, True])
+def test_status_and_doctor_name_the_directory_and_a_switchover_does_if_it_would_leave_that_behind(is_immovable):
     world = FailoverWorld.running()
     assert list(stray_data_findings(world.state, world.statuses)) == []
     (status,) = world.statuses.values()
-    world.statuses[status.allocation] = replace(status, stray_directories=("/srv/orders",))
+    world.statuses[status.allocation] = replace(
+        status, stray_directories=("/srv/orders",), has_immovable_files=is_immovable
+    )
     situation = Forecast(world.state, world.observed, world.at_ms).situation()
 
     (view,) = views_with_protection(situation)
     (finding,) = stray_data_findings(world.state, world.statuses)
-    (warning,) = switchover_plan(situation, "shop", SwitchoverRequest()).text.warnings
+    warnings = switchover_plan(situation, "shop", SwitchoverRequest()).text.warnings
     (forecast,) = about(predict(world, view.owner), "data").values()
 
     assert view.protection.label == "partly protected"
-    for text in (*view.notices, *view.losses_of_a_move, finding.message, warning, forecast.message):
+    assert len(warnings) == len(view.losses_of_a_move) == is_immovable
+    for text in (*view.notices, *view.losses_of_a_move, finding.message, *warnings, forecast.message):
         assert "outside its volumes, in /srv/orders" in text

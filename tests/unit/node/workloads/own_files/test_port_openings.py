@@ -3,7 +3,7 @@
 import pytest
 import trio
 
-from node.workloads.port_openings import POLL_S, PortOpenings
+from node.workloads.own_files.port_openings import POLL_S, PortOpenings
 from orca.errors import RuntimeFailedError
 from orca.model.listener import Listener
 

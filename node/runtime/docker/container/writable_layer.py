@@ -1,0 +1,82 @@
+"""Find the directory in which an overlay keeps everything that a container has changed in its image.
+
+The engine's API can list those changes only by walking the whole image, and cannot apply a deletion. The directory can
+be moved to another container of the same image, while neither of them runs.
+"""
+
+import os
+import re
+from collections.abc import AsyncIterator, Mapping
+from pathlib import Path
+from typing import Any, Final, Protocol
+
+import trio
+
+from node.runtime.docker.engine.connection import Engine
+from orca.model.ids import AllocationId
+from orca.model.replica_path import TAR
+
+_TAR_BLOCK: Final = bytes(512)
+_MOUNT_S: Final = 5.0
+_POLL_S: Final = 0.005
+
+
+class LayerKeeper(Protocol):
+    """Passes the layers of containers on to their successors."""
+
+    async def before_start(self, allocation: AllocationId) -> None:
+        """Called before every start of a container."""
+        ...
+
+    async def before_removal(self, allocation: AllocationId) -> None:
+        """Called before every removal. An OrcaError prevents that."""
+        ...
+
+
+async def find_layer(engine: Engine, container: Mapping[str, Any], data_root: str) -> Path | None:
+    """Return the layer of an inspected container; None if it has none, or if this process cannot reach it.
+
+    Raises DockerApiError or RuntimeUnavailableError.
+    """
+    # The engine may run in a VM, or on another host.
+    if os.geteuid() or not await trio.Path(data_root, "containers", container["Id"]).is_dir():
+        return None
+    if container["Driver"] != "overlayfs":
+        directory = ((container.get("GraphDriver") or {}).get("Data") or {}).get("UpperDir")
+        return Path(directory) if directory else None
+
+    # With containerd's image store, only the mount names the directory.
+    if pid := container["State"].get("Pid"):
+        return await _upper_directory(f"/proc/{pid}/mountinfo", "/")
+    if container["HostConfig"].get("ReadonlyRootfs"):
+        return None
+    return await _mount_briefly(engine, container["Id"])
+
+
+async def _mount_briefly(engine: Engine, container: str) -> Path | None:
+    """Upload an empty archive, for the duration of which the engine mounts the container."""
+    layer = None
+
+    async def empty_archive() -> AsyncIterator[bytes]:
+        nonlocal layer
+        yield _TAR_BLOCK
+        with trio.move_on_after(_MOUNT_S):
+            while not (layer := await _upper_directory("/proc/self/mountinfo", container)):  # noqa: ASYNC110
+                await trio.sleep(_POLL_S)
+        yield _TAR_BLOCK
+
+    target = engine.target(f"/containers/{container}/archive", {"path": "/"})
+    headers = (("content-type", TAR),)
+    async with engine.upload(target, empty_archive(), headers, timeout_s=4 * _MOUNT_S, method="PUT") as exchange:
+        await exchange.receive_all()
+    return layer
+
+
+async def _upper_directory(mountinfo: str, mount_point_end: str) -> Path | None:
+    try:
+        mounts = await trio.Path(mountinfo).read_bytes()
+    except OSError:  # the process has just exited
+        return None
+    end = re.escape(os.fsencode(mount_point_end))
+    found = re.search(rb"^(?:\S+ ){4}\S*" + end + rb" .* - overlay .*\bupperdir=([^,\s]+)", mounts, re.MULTILINE)
+    return None if found is None else Path(os.fsdecode(found[1]))
