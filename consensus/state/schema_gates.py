@@ -58,4 +58,5 @@ class SchemaGate:
     BACKSTOP: Final = 8  # a host gets rules that outlast its daemon, and that 0.6.0 would never remove
     WEBHOOK_EXPIRY: Final = 8  # a webhook ends when its token expires
     OWN_FILES: Final = 8  # a service records where its replicas have left their files, and every node hands them over
+    TABLE_CHECKSUMS: Final = 8  # the findings of an update tell whether two tables have the same rows
     PATCHES: Final = 8  # standbys apply patches, and every leader counts them in an election

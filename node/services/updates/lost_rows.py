@@ -1,18 +1,20 @@
 """Find the tables whose rows a release has lost. No I/O.
 
 A table may lose all its rows only if the present release empties it too, the user has exempted it, or another table
-has gained them. That table may be in another database, as when a release migrates to a new file.
+has gained the same rows (`moved_rows`). That table may be in another database, as when a release migrates to a
+new file.
 
 A release may also leave a database as it is, and put a second one like it beside it. That is either a backup or its
 successor, so each of the two must have the rows.
 """
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from typing import Final, NamedTuple
+from typing import Final
 
 from msgspec.structs import replace
 
 from consensus.state.update_records import UpdateRecord
+from node.services.updates.moved_rows import TableChange, unmoved
 from orca.model.updates.findings import (
     SQLITE_PREFIX,
     TABLES_MAX,
@@ -24,15 +26,6 @@ from orca.model.updates.findings import (
 from orca.model.updates.progress import UpdatePhase
 
 _NAMED_MAX: Final = 5
-
-
-class _Change(NamedTuple):
-    """The `rows` that a table has lost or gained. With `is_whole`, the table itself is gone or new."""
-
-    database: str
-    table: str
-    rows: int
-    is_whole: bool
 
 
 def with_routine_tables(
@@ -105,25 +98,13 @@ def _has_most(tables: Collection[str], wanted: Collection[str]) -> bool:
 
 
 def _lost_rows(before: Findings, after: Findings, exempt: Collection[str]) -> Iterator[str]:
-    gains = list(_gains(before, after))
-
-    # A table that was renamed or moved has exactly its rows. These are paired first, so that they excuse no other.
-    unpaired = []
-    for loss in _losses(before, after):
-        successors = [gain for gain in gains if gain.is_whole and gain.rows == loss.rows]
-        if successors:
-            gains.remove(max(successors, key=lambda gain: gain.table == loss.table))
-        else:
-            unpaired.append(loss)
-
     lost: dict[str, list[str]] = {}
-    for loss in unpaired:
+    for loss in unmoved(list(_losses(before, after)), list(_gains(before, after))):
         is_routine = loss.table in before.databases[loss.database].routine_tables
         file = loss.database.removeprefix(SQLITE_PREFIX)
         if is_routine or is_exempt_table(loss.table, exempt) or is_exempt_file(file, exempt):
             continue
-        if not (loss.is_whole and _take_rows(gains, loss.rows)):
-            lost.setdefault(loss.database, []).append(loss.table)
+        lost.setdefault(loss.database, []).append(loss.table)
 
     for name, tables in lost.items():
         yield f"{name} has lost all rows of {', '.join(sorted(tables)[:_NAMED_MAX])}"
@@ -142,19 +123,7 @@ def late_excuse(update: UpdateRecord, findings: Findings) -> str:
     return "the earlier release has emptied the same tables, so the new one is not refused; try it again"
 
 
-def _take_rows(gains: list[_Change], rows: int) -> bool:
-    """Deduct the `rows` of a dropped table from the table that it was merged into, or those it was split into."""
-    takers = [gain for gain in gains if gain.rows >= rows][:1] or [gain for gain in gains if gain.is_whole]
-    if sum(gain.rows for gain in takers) < rows:
-        return False
-    for gain in takers:
-        taken = min(rows, gain.rows)
-        gains[gains.index(gain)] = gain._replace(rows=gain.rows - taken)
-        rows -= taken
-    return True
-
-
-def _losses(before: Findings, after: Findings) -> Iterator[_Change]:
+def _losses(before: Findings, after: Findings) -> Iterator[TableChange]:
     for name, earlier in before.databases.items():
         # A file that is gone has no tables. Other checks report a server that is gone, or cannot be read.
         database = after.databases.get(name, DatabaseFinding(is_readable=not earlier.service))
@@ -164,17 +133,18 @@ def _losses(before: Findings, after: Findings) -> Iterator[_Change]:
         for table in earlier.filled_tables:
             is_gone = table not in database.empty_tables
             if table not in database.filled_tables and not (is_gone and is_cut_short):
-                yield _Change(name, table, _rows(earlier, table), is_whole=is_gone)
+                yield TableChange(name, table, _rows(earlier, table), is_gone, earlier.checksums.get(table))
 
 
-def _gains(before: Findings, after: Findings) -> Iterator[_Change]:
+def _gains(before: Findings, after: Findings) -> Iterator[TableChange]:
     for name, database in after.databases.items():
         earlier = before.databases.get(name, DatabaseFinding(is_readable=True))
         for table in database.filled_tables:
             rows = _rows(database, table) - _rows(earlier, table)
             if earlier.is_readable and rows > 0:
                 is_new = table not in earlier.filled_tables and table not in earlier.empty_tables
-                yield _Change(name, table, rows, is_whole=is_new)
+                earlier_checksums = earlier.checksums.get(table) if table in earlier.filled_tables else ()
+                yield TableChange(name, table, rows, is_new, database.checksums.get(table), earlier_checksums)
 
 
 def _rows(database: DatabaseFinding, table: str) -> int:

@@ -10,6 +10,7 @@ import psutil
 import trio
 from msgspec.structs import replace
 
+from consensus.state.schema_gates import SchemaGate
 from consensus.state.update_queries import is_rehearsal, rehearsed_project, running_update
 from consensus.state.update_records import UpdateRecord
 from node.app_data.backups.server_scripts import running_databases
@@ -86,6 +87,8 @@ class Inspector:
                 databases = await self._read_databases(request)
                 if update.control is None:  # without a control, the counts would only take space in the state
                     databases = {name: replace(database, rows={}) for name, database in databases.items()}
+                if update.control is None or self._replica.state.schema < SchemaGate.TABLE_CHECKSUMS:
+                    databases = {name: replace(database, checksums={}) for name, database in databases.items()}
                 return Inspection(findings=Findings(databases=databases))
             case ReadLog():
                 return Inspection(lines=await self._read_log(request))

@@ -17,7 +17,14 @@ from node.workloads.inspection.top_directories import top_directories
 from orca import safe_paths
 from orca.child_processes import run_program
 from orca.errors import NotAvailableError
-from orca.model.updates.findings import ROWS_MAX, SQLITE_PREFIX, DatabaseFinding
+from orca.model.updates.findings import (
+    CHECKSUM_CHARACTERS,
+    CHECKSUM_COLUMNS,
+    CHECKSUM_ROWS_MAX,
+    ROWS_MAX,
+    SQLITE_PREFIX,
+    DatabaseFinding,
+)
 
 _DATABASES_MAX: Final = 20
 _PAGE_BYTES_MIN: Final = 512
@@ -74,7 +81,7 @@ async def _describe(directory: Path, *, verifies: bool) -> DatabaseFinding:
     from node.app_data.backups.repository import sqlite_check_process
 
     command = [sys.executable, "-I", "-S", sqlite_check_process.__file__]
-    list_tables = [*command, "tables", str(ROWS_MAX)]
+    list_tables = [*command, "tables", *map(str, (ROWS_MAX, CHECKSUM_ROWS_MAX, CHECKSUM_COLUMNS, CHECKSUM_CHARACTERS))]
     listed = await run_program(list_tables, cwd=directory, stderr=subprocess.STDOUT, limit_s=DESCRIBE_S)
     finding = DatabaseFinding() if listed.returncode else parse_description(listed.stdout.decode(errors="replace"))
     if not verifies:

@@ -8,6 +8,10 @@ import msgspec
 
 ROWS_MAX: Final = 100_000
 """Rows are counted only up to this number, because clients may be waiting."""
+CHECKSUM_ROWS_MAX: Final = 10_000
+CHECKSUM_COLUMNS: Final = 8
+CHECKSUM_CHARACTERS: Final = 64
+"""For the same reason, checksums cover only smaller tables, their first columns, and the beginning of each value."""
 TABLES_MAX: Final = 1000
 SQLITE_PREFIX: Final = "SQLite "
 """A SQLite database is named by this and its path."""
@@ -39,6 +43,8 @@ class DatabaseFinding(_Finding, frozen=True, kw_only=True):
     empty_tables: tuple[str, ...] = ()
     rows: dict[str, int] = {}
     """The number of rows in each filled table."""
+    checksums: dict[str, tuple[int, ...]] = {}
+    """For each column of a filled table, the sum of the hashes of its values (schema 8)."""
     routine_tables: tuple[str, ...] = ()
     """In a baseline, the tables that the present release was seen to empty."""
     is_verified: bool = False

@@ -2,13 +2,14 @@
 
 It prints what it found, and exits with 0, `DAMAGED` or `UNCHECKED`. An application wrote the file, so a process of root
 first confines itself to the directory and gives up its rights. It uses only the standard library. With the
-argument `tables`, it prints the number of rows in each table instead, which it counts up to the next argument.
+argument `tables`, it describes each table instead, within the limits of `list_tables` in the next arguments.
 """
 
 import contextlib
 import os
 import sqlite3
 import sys
+import zlib
 from pathlib import Path
 from typing import Final
 
@@ -53,20 +54,33 @@ def check() -> tuple[int, str]:
     return (0, "") if problems == ["ok"] else (DAMAGED, "; ".join(problems))
 
 
-def list_tables(rows_max: int) -> tuple[int, str]:
-    """Return a line for each ordinary table, with the number of its rows."""
+def _checksums(database: sqlite3.Connection, quoted_table: str, columns_max: int, length_max: int) -> list[int]:
+    """Return the sum of the hashes of each column's values."""
+    columns = database.execute(f'select * from "{quoted_table}" limit 0').description[:columns_max]  # noqa: S608
+    names = [column[0].replace('"', '""') for column in columns]
+    sums = ", ".join(f'coalesce(sum(crc32(substr(cast("{name}" as blob), 1, {length_max}))), 0)' for name in names)
+    return list(database.execute(f'select {sums} from "{quoted_table}"').fetchone())  # noqa: S608 - it is quoted
+
+
+def list_tables(rows_max: int, checksum_rows_max: int, columns_max: int, length_max: int) -> tuple[int, str]:
+    """Return a line for each ordinary table with the number of its rows, and one with its checksums if it is small."""
     if _names_super_journal():
         return UNCHECKED, ""
     lines = []
     try:
         with contextlib.closing(sqlite3.connect(FILE)) as database:
             database.execute("pragma temp_store = memory")
+            database.create_function("crc32", 1, lambda value: zlib.crc32(value or b""))
             ordinary = "type = 'table' and rootpage > 0 and name not glob 'sqlite_*'"
             for (table,) in database.execute(f"select name from sqlite_master where {ordinary}").fetchall():  # noqa: S608
                 quoted = table.replace('"', '""')
                 query = f'select count(*) from (select 1 from "{quoted}" limit ?)'  # noqa: S608 - it is quoted
                 (rows,) = database.execute(query, (rows_max,)).fetchone()
                 lines.append(f"rows {rows} {table}")
+                if 0 < rows <= checksum_rows_max:
+                    with contextlib.suppress(sqlite3.Error):  # a generated column may need a function of the app
+                        sums = _checksums(database, quoted, columns_max, length_max)
+                        lines.append(f"sums {','.join(map(str, sums))} {table}")
     except sqlite3.Error:
         return UNCHECKED, ""
     return 0, "\n".join(lines)
@@ -74,6 +88,6 @@ def list_tables(rows_max: int) -> tuple[int, str]:
 
 if __name__ == "__main__":
     _confine()
-    _code, _text = list_tables(int(sys.argv[2])) if sys.argv[1:2] == ["tables"] else check()
+    _code, _text = list_tables(*map(int, sys.argv[2:])) if sys.argv[1:2] == ["tables"] else check()
     sys.stdout.buffer.write(_text.encode(errors="replace"))
     sys.exit(_code)

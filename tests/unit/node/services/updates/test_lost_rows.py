@@ -1,9 +1,13 @@
 """Which tables a release may empty or drop."""
 
+import sqlite3
+from contextlib import closing
+
 import pytest
 from msgspec.structs import replace
 
 from node.services.updates.lost_rows import late_excuse, lost_rows, with_passing_rows, with_routine_tables
+from node.workloads.inspection.sqlite_files import describe_sqlite_files
 from orca.model.updates.findings import DatabaseFinding, Findings
 from orca.model.updates.progress import UpdatePhase
 from tests.support.node.update_world import UpdateWorld, version
@@ -41,10 +45,63 @@ def lost_tables(before, after, exempt=()):
         ({"posts": 0, "articles": 20}, []),
         ({"posts": None, "drafts": 5, "published": 15}, []),
         ({"users": None, "posts": 23}, []),
+        ({"users": None, "countries": 249}, ["users"]),
+        ({"users": None, "sessions": None, "accounts": 8}, []),
     ],
 )
 def test_rows_are_lost_unless_another_table_has_gained_them(changes, lost):
     assert lost_tables(findings(), findings(**changes)) == lost
+
+
+CUSTOMERS = """
+create table customers (id, name, mail); create table admins (id, name, mail); create table migrations (id);
+insert into customers values (1, 'a', 'a@x'), (2, 'b', null), (3, 'c', 'c@x');
+insert into admins values (9, 'z', 'z@x');
+insert into migrations values (1), (2);
+"""
+COUNTRIES = "create table countries (id, name); insert into countries values (1, 'at'), (2, 'be'), (3, 'ch')"
+
+
+@pytest.mark.parametrize(
+    ("migration", "lost"),
+    [
+        (f"drop table customers; {COUNTRIES}", ["customers"]),
+        ("drop table admins; insert into migrations values (3)", ["admins"]),
+        ("alter table customers rename to clients", []),
+        ("create table clients as select mail, cast(id as text), 7, name from customers; drop table customers", []),
+        ("insert into customers select * from admins; drop table admins", []),
+        (
+            (
+                "create table users as select * from customers union select * from admins; "
+                "drop table customers; drop table admins"
+            ),
+            [],
+        ),
+        (
+            (
+                "create table odd as select * from customers where id % 2; "
+                "create table even as select * from customers where id = 2; drop table customers"
+            ),
+            [],
+        ),
+        (
+            (
+                "create table ids as select id from customers; create table names as select name from customers; "
+                "drop table customers"
+            ),
+            [],
+        ),
+    ],
+    ids=["seeds", "migration_log", "rename", "new_columns", "merge", "union", "split_rows", "split_columns"],
+)
+async def test_only_the_same_rows_excuse_a_dropped_table(tmp_path, migration, lost):
+    async def read(name, script):
+        (tmp_path / name / "data").mkdir(parents=True)
+        with closing(sqlite3.connect(tmp_path / name / "data/app.db")) as connection:
+            connection.executescript(script)
+        return Findings(databases=await describe_sqlite_files(tmp_path / name, tmp_path / "scratch", verifies=False))
+
+    assert lost_tables(await read("before", CUSTOMERS), await read("after", CUSTOMERS + migration)) == lost
 
 
 @pytest.mark.parametrize(("posts", "lost"), [(20, []), (0, ["posts"])])
