@@ -4,9 +4,9 @@ from typing import Protocol
 
 from orca.model.core_api_view import (
     ChangeReply,
-    ChangeRequest,
     DeployRequest,
     HistoryReply,
+    RestartRequest,
     RollbackRequest,
     ScaleRequest,
     ServiceReply,
@@ -52,7 +52,7 @@ class ServiceChanges(Protocol):
     async def scale(self, service: ServiceId, request: ScaleRequest, *, by: Author) -> ChangeReply:
         """Set the number of replicas."""
 
-    async def restart(self, service: ServiceId, request: ChangeRequest, *, by: Author) -> ChangeReply:
+    async def restart(self, service: ServiceId, request: RestartRequest, *, by: Author) -> ChangeReply:
         """Replace all replicas."""
 
     async def rollback(self, service: ServiceId, request: RollbackRequest, *, by: Author) -> ChangeReply:
