@@ -43,9 +43,9 @@ class PathInfo(msgspec.Struct, frozen=True, kw_only=True):
         return self.kind is not PathKind.MISSING
 
 
-def is_directory_fingerprint(fingerprint: str) -> bool:
-    """Return whether `fingerprint` belongs to a directory."""
-    return fingerprint.startswith(f"{PathKind.DIRECTORY.value}:")
+def has_contents(fingerprint: str) -> bool:
+    """Return whether `fingerprint` belongs to a directory or a regular file."""
+    return fingerprint.partition(":")[0] in {PathKind.DIRECTORY.value, PathKind.FILE.value}
 
 
 async def inspect_path(path: str) -> PathInfo:

@@ -10,6 +10,8 @@ from orca.model.core_api_view import Observation
 from orca.model.ids import BlobDigest, ClusterId, LogIndex, RequestId, SecretId, ServiceId, SpecRevision
 from orca.model.units import Bytes, WallMs
 
+SINGLE_FILE_NAME: Final = "orca-mounted-file"
+"""A file that is mounted by itself is a volume's only entry. By this name, a restore knows not to make a directory."""
 BACKUP_FORMAT: Final = 1
 """File format version. A newer version is rejected before anything else is read."""
 

@@ -8,7 +8,7 @@ from consensus.state.backup_queries import is_standby_copy, item_name
 from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.preview_queries import is_withheld
 from consensus.state.volume_records import VolumeRecord
-from node.runtime.bind_source_inspection import is_directory_fingerprint
+from node.runtime.bind_source_inspection import has_contents
 from orca.model.allocation import DesiredStatus
 from orca.model.core_api_view import RolloutState
 from orca.model.ids import NodeId, ServiceId, display_name
@@ -91,7 +91,7 @@ def coverage(
 
 
 def _requested_items(state: ClusterState) -> dict[str, dict[NodeId, BackupItem]]:
-    """Return what the running replicas of services with `backup` write. Of binds, only containers' directories."""
+    """Return what the running replicas of services with `backup` write. Of binds, only those of containers."""
     found: dict[str, dict[NodeId, BackupItem]] = {}
     for service in (service for service in state.services.values() if service.spec.backup is not None):
         for replica in state.allocation_table.of_service(service.id).values():
@@ -100,7 +100,7 @@ def _requested_items(state: ClusterState) -> dict[str, dict[NodeId, BackupItem]]
                 if replica.desired is not DesiredStatus.RUNNING or is_standby_copy(state, volume.id, node):
                     continue
                 record = state.volumes.get(volume.id)
-                if not volume.path or (is_container and record and is_directory_fingerprint(record.fingerprint(node))):
+                if not volume.path or (is_container and record and has_contents(record.fingerprint(node))):
                     item = BackupItem(volume.id, node, node, (Mount(service, replica.slot, volume),))
                     found.setdefault(volume.id, {}).setdefault(node, item)
     return found
@@ -152,8 +152,8 @@ def _why_left_out(record: VolumeRecord | None, users: list[Mount], by_default: b
     known = [] if record is None else [one.fingerprint for one in record.locations if one.fingerprint]
     if record is None or not (known or record.lost):
         return "no replica has started on it yet"
-    if record.path and not all(map(is_directory_fingerprint, known)):
-        return "it is a single file; mount its directory instead"
+    if record.path and not all(map(has_contents, known)):
+        return "it is a socket, a device or a pipe, or the node may not read it"
     return "" if by_default else "a directory or command gets only what running services with `backup` write"
 
 

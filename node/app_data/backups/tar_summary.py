@@ -6,7 +6,9 @@ import tarfile
 from dataclasses import dataclass, field
 from typing import Final
 
-HEAD_BYTES: Final = 16
+from orca.model.backup import SINGLE_FILE_NAME
+
+HEAD_BYTES: Final = 20
 SQLITE_MAGIC: Final = b"SQLite format 3\0"
 _FRM_MAGIC, _FRM_MEMORY = b"\xfe\x01", b"\x06"
 _UNSAFE_TABLES: Final = (".MYI", ".MAI", ".ARZ", ".CSM")
@@ -23,6 +25,8 @@ class Database(enum.Enum):
     SQLITE = "SQLite"
 
 
+_SQLITE_WAL: Final = b"\x02"
+"""The version of the file format, in the header of a database that has a write-ahead log."""
 _DIRECTORY_MARKS: Final = {
     "/global/pg_control": Database.POSTGRES,
     "/ibdata1": Database.MYSQL,
@@ -52,6 +56,10 @@ class TarSummary:
     tables_with_files: set[str] = field(default_factory=set)
     linked_tables: list[str] = field(default_factory=list)
     """InnoDB tables with a DATA DIRECTORY of their own."""
+    is_single_file: bool = False
+    """Whether the volume is a file that is mounted by itself."""
+    has_sqlite_wal: bool = False
+    """Whether a SQLite database has its newest rows in a write-ahead log beside it."""
     has_crash_unsafe_tables: bool = False
     redis_saved_at_s: dict[str, int] = field(default_factory=dict)
     """The times of Redis's dumps. Its other files in `databases` are append-only files."""
@@ -59,6 +67,7 @@ class TarSummary:
     def add(self, entry: tarfile.TarInfo, head: bytes) -> None:
         """Count one entry, whose content starts with the `HEAD_BYTES` in `head`."""
         self.files += not entry.isdir()
+        self.is_single_file = self.files == 1 and entry.isreg() and entry.name.partition("/")[2] == SINGLE_FILE_NAME
         if entry.issym():
             self.links[entry.name] = entry.linkname
         elif entry.isreg():
@@ -67,6 +76,7 @@ class TarSummary:
                     self.databases[entry.name.removesuffix(suffix)] = kind
             if head.startswith(SQLITE_MAGIC):
                 self.databases[entry.name] = Database.SQLITE
+                self.has_sqlite_wal |= head[18:19] == _SQLITE_WAL
             self._add_server_file(entry.name, head)
             self._add_redis_file(entry, head)
 

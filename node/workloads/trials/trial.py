@@ -28,6 +28,7 @@ from node.runtime.workload_files import WorkloadFiles, memory_places
 from node.workloads.health.probe_selection import probes_of
 from node.workloads.trials.trial_health import TrialHealth
 from orca.errors import NotAvailableError, NotFoundError, OrcaError
+from orca.model.backup import SINGLE_FILE_NAME
 from orca.model.ids import AllocationId, ServiceId, SpecRevision
 from orca.model.image_pin import image_of, pin_of
 from orca.model.spec import ContainerImage, MountKind, MountSpec, ServiceSpec, blobs_of
@@ -150,6 +151,8 @@ class Trials:
                 raise NotAvailableError(f"{part.name} has {files} files in the repository instead of {part.files}")
             for replay in (replay for replay in request.replays if replay.volume == part.name):
                 await self._recover(docker, replay, scratch[part.name], source)
+            if contents[part.name].is_single_file:
+                scratch[part.name] = f"{await docker.sandbox.directory_of(scratch[part.name])}/{SINGLE_FILE_NAME}"
         image = await _image(docker, spec)
         volumes = volumes_of(spec, request.slot)
         for volume in volumes:
@@ -189,7 +192,9 @@ class Trials:
         for volume in volumes_of(spec, slot):
             mount = volume.mount
             if volume.id in scratch:
-                mounts.append(MountSpec(target=mount.target, source=scratch[volume.id], read_only=mount.read_only))
+                source = scratch[volume.id]
+                kind = MountKind.BIND if source.startswith("/") else MountKind.VOLUME
+                mounts.append(MountSpec(target=mount.target, kind=kind, source=source, read_only=mount.read_only))
             elif mount.read_only:
                 path = str(await self._binds.resolve(volume.path))
                 if (await inspect_path(path)).kind is PathKind.FILE:

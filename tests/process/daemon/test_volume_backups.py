@@ -112,3 +112,29 @@ def test_files_that_never_hold_still_are_backed_up_at_one_instant(node: Node, tm
             assert tar.getmember("volume/a").size - tar.getmember("volume/z").size in {0, 1}
     written = (tmp_path / "z").stat().st_size
     until(lambda: (tmp_path / "z").stat().st_size > written, "the service has resumed")
+
+
+def test_file_that_is_mounted_by_itself_is_backed_up_and_restored_as_a_file(node: Node) -> None:
+    ledger = node.directory / "ledger.txt"
+    ledger.write_text("first\n")
+    ledger.chmod(0o640)
+    service = SERVICE.replace("books:/data", f"{ledger}:/data/log").replace("date > /data/saved; ", "")
+    node.cli("deploy", node.file("orca.toml", service)).good()
+    until(lambda: ledger.read_text() == "first\nbegun\n", "the service has written")
+    key = node.file("key", node.cli("backup", "key", "--new").good().out)
+    (volume,) = (one["id"] for one in node.get("/v1/volumes").json()["volumes"])
+    file = str(node.directory / "ledger.age")
+    node.cli("backup", "volume", volume, file).good()
+    node.cli("stop", "ledger").good()
+    restore = ("backup", "restore", file, "--recovery-key-file", key)
+
+    ledger.write_text("wrong\n")
+    assert "--overwrite" in node.cli(*restore).err
+    assert ledger.read_text() == "wrong\n"
+    node.cli(*restore, "--overwrite").good()
+    assert (ledger.read_text(), ledger.stat().st_mode & 0o777) == ("first\nbegun\n", 0o640)
+
+    ledger.unlink()
+    node.cli(*restore).good()
+    node.cli("start", "ledger").good()
+    until(lambda: ledger.read_text() == "first\nbegun\nbegun\n", "the service goes on with its file")

@@ -61,7 +61,8 @@ def sandbox_body(workload: Workload, image: str, labels: dict[str, str]) -> dict
     """Build the create request from a list of harmless fields, so that a new option cannot break the isolation."""
     volumes = {one.source: one.source for one in workload.spec.mounts if one.kind is MountKind.VOLUME}
     assert all(one.startswith(_PREFIX) for one in volumes), "a sandbox gets no real volume"
-    assert all(one.read_only for one in workload.spec.mounts if one.kind is MountKind.BIND), "nor a writable path"
+    paths = [one.source for one in workload.spec.mounts if one.kind is MountKind.BIND and not one.read_only]
+    assert all(f"/{_PREFIX}" in path for path in paths), "nor a writable path outside its scratch volumes"
     full = create_body(workload, (), volumes, has_init=False)
     body = {"Hostname": workload.spec.name} | {name: full[name] for name in _CONTAINER_FIELDS if name in full}
     host = full["HostConfig"]
@@ -150,6 +151,11 @@ class Sandbox:
             self._calls, "create a scratch volume", lambda client: client.create_volume(name, labels=self._labels)
         )
         return name
+
+    async def directory_of(self, volume: str) -> str:
+        """Return where the engine keeps the files of a scratch volume."""
+        found = await _call(self._calls, "inspect a scratch volume", lambda client: client.inspect_volume(volume))
+        return str(found["Mountpoint"])
 
     async def start(self, workload: Workload, image: str) -> SandboxContainer:
         """Start the container. The workload's mounts name scratch volumes."""

@@ -27,6 +27,7 @@ from node.runtime.docker.ownership import LABEL_ALLOCATION, LABEL_CLUSTER, LABEL
 from node.runtime.docker.running_containers import running_writers
 from node.runtime.docker.volume.legacy_anonymous import keep_image_volumes
 from node.runtime.docker.volume.volumes import EngineName, Volumes
+from node.runtime.single_file_archive import archive_of_file, has_single_file, restore_file
 from node.runtime.volume_identity import UNLABELLED, Fingerprint
 from node.runtime.volume_place import VolumePlace
 from node.runtime.volume_tar_validation import CHUNK_BYTES, spooled
@@ -186,9 +187,13 @@ class DockerVolumeData:
             raise ConflictError(
                 f"volume {volume} has files that would be lost", hint="use `--overwrite` to replace them"
             )
-        async with spooled(pieces, self.spool_dir) as spool, aclosing(_read_chunks(spool)) as checked:
-            if has_files:
-                await self._clear(name)
+        async with spooled(pieces, self.spool_dir) as spool:
+            await self._replace(name, spool, has_files=has_files)
+
+    async def _replace(self, name: str, spool: IO[bytes], *, has_files: bool) -> None:
+        if has_files:
+            await self._clear(name)
+        async with aclosing(_read_chunks(spool)) as checked:
             await self.fill(name, checked)
 
     async def fill(self, name: str, pieces: AsyncIterator[bytes]) -> None:
@@ -279,7 +284,7 @@ class DockerVolumeData:
 
 
 class DockerBindData(DockerVolumeData):
-    """Bind-mounted directories, named by their host path. The engine reads and writes them, keeping file owners."""
+    """The sources of bind mounts, named by their host path. The engine reads and writes directories, keeping owners."""
 
     sources: BindSources
 
@@ -290,6 +295,8 @@ class DockerBindData(DockerVolumeData):
     async def create(self, project: ProjectName, volume: str) -> None:
         """Create the directory unless it exists."""
         real = await self.sources.resolve(volume)
+        if await self._is_file(volume):
+            return
         try:
             await trio.to_thread.run_sync(lambda: safe_paths.Directory(real, create=0o777).close())
         except OSError as error:
@@ -302,9 +309,46 @@ class DockerBindData(DockerVolumeData):
 
     async def _find(self, project: ProjectName, volume: str) -> str | None:
         kind = (await inspect_path(str(await self.sources.resolve(volume)))).kind
-        if kind in {PathKind.FILE, PathKind.SPECIAL}:
-            raise ConflictError(f"{volume} is not a directory; only directories can be backed up and restored")
+        if kind is PathKind.SPECIAL:
+            raise ConflictError(f"{volume} is a socket, a device or a pipe, which cannot be backed up or restored")
         return None if kind is PathKind.MISSING else volume
+
+    async def _is_file(self, name: str) -> bool:
+        return (await inspect_path(str(await self.sources.resolve(name)))).kind is PathKind.FILE
+
+    @asynccontextmanager
+    async def read_named(self, name: str) -> AsyncGenerator[AsyncIterator[bytes]]:
+        """Like `read`, for a path that exists."""
+        if not await self._is_file(name):
+            async with super().read_named(name) as pieces:
+                yield pieces
+            return
+        try:
+            async with aclosing(archive_of_file(await self.sources.resolve(name))) as pieces:
+                yield pieces
+        except OSError as error:
+            raise ConflictError(f"cannot read {name}: {error}") from error
+
+    async def _is_empty(self, name: str) -> bool:
+        if await self._is_file(name):
+            return not (await inspect_path(name)).has_data
+        return await super()._is_empty(name)
+
+    async def _replace(self, name: str, spool: IO[bytes], *, has_files: bool) -> None:
+        is_file = await self._is_file(name)
+        is_backup_of_file = await trio.to_thread.run_sync(has_single_file, spool)
+        if is_file and not is_backup_of_file:
+            raise ConflictError(f"{name} is a file, but the backup is that of a directory")
+        if not is_backup_of_file:
+            await super()._replace(name, spool, has_files=has_files)
+            return
+
+        # An empty directory is what a restore, or Docker, creates for a missing source.
+        if has_files and not is_file:
+            raise ConflictError(f"{name} is a directory with files, but the backup is that of a single file")
+        if await self._writers_of(name):
+            raise ConflictError(f"a running container writes to {name}", hint="`docker ps` lists them; stop it first")
+        await trio.to_thread.run_sync(restore_file, spool, await self.sources.resolve(name))
 
     @asynccontextmanager
     async def _mounted(self, name: str) -> AsyncGenerator[str]:
