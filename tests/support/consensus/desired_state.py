@@ -24,7 +24,7 @@ from consensus.state.commands import (
 from consensus.state.commands.base import SCHEMA
 from orca.model.ids import LogIndex, ProjectName, RequestId, ServiceId, ServiceName, SpecRevision
 from orca.model.rollout_settings import DeploySpec
-from orca.model.spec import ContainerImage, ServiceSpec, template_of
+from orca.model.spec import ContainerImage, PortSpec, ServiceSpec, template_of
 from orca.model.units import WallMs
 
 
@@ -40,8 +40,10 @@ class CountingIds:
 
 
 def make_spec(name: str = "web", image: str = "web:1", **fields: Any) -> ServiceSpec:
-    """A service without probes; `deploy` may be given as keywords of its own."""
+    """A server without probes; `deploy` may be given as keywords of its own."""
     deploy = fields.pop("deploy", {})
+    if "restart" not in fields or fields["restart"].may_finish:  # a job that listens would be a server
+        fields.setdefault("ports", (PortSpec(port=80),))
     return ServiceSpec(
         name=ServiceName(name), source=ContainerImage(image=image), deploy=DeploySpec(**deploy), **fields
     )

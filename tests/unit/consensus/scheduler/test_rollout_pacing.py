@@ -164,3 +164,17 @@ def test_announced_replicas_end_up_evenly_spread(replicas, surge):
     update.world.settle()
     counts = Counter(one.node for one in update.running(2))
     assert max(counts.values()) - min(counts[one.id] for one in update.world.nodes) <= 1
+
+
+@pytest.mark.parametrize(
+    ("fields", "at_once"),
+    [({"ports": ()}, 1), ({}, 2), ({"ports": (), "deploy": {"allows_overlap": True}}, 2)],
+    ids=["worker", "server", "start_first"],
+)
+def test_only_worker_stops_before_its_successor_starts(fields, at_once):
+    world = World()
+    world.put(make_spec(**fields))
+    world.settle()
+    world.put(make_spec(image="web:2", **fields))
+    world.think_all()
+    assert len(world.copies()) == at_once

@@ -15,7 +15,7 @@ AWAITS = {"depends_on": (DependencySpec(service="web", condition=DependencyCondi
 
 
 def exited(own, sibling, ran_s):
-    cluster = VolumeCluster.running(make_spec(restart=RestartSpec(may_finish=True), **own))
+    cluster = VolumeCluster.running(make_spec(restart=RestartSpec(may_finish=True), **{"ports": ()} | own))
     assert not cluster.put(make_spec("app", **sibling)).error
 
     cluster.at_ms += ran_s * 1000

@@ -120,4 +120,7 @@ def test_mappings_of_one_container_port_do_not_hide_each_other() -> None:
 
 def test_routes_that_differ_in_a_header_value_do_not_hide_each_other() -> None:
     routes = tuple(RouteSpec(headers={"x-beta": value}, port=port) for value, port in (("a", 1), ("b", 2)))
-    assert {after for key, _, after in shown(None, make_spec(routes=routes)) if key.endswith(".port")} == {"1", "2"}
+    assert {after for key, _, after in shown(None, make_spec(routes=routes, ports=())) if key.endswith(".port")} == {
+        "1",
+        "2",
+    }

@@ -86,7 +86,7 @@ def test_replica_of_an_older_revision_is_shown_with_the_runtime_that_runs_it() -
     world.put(make_spec())
     world.settle()
     module = WasmModule(module=BlobDigest("sha256:" + "a" * 64))
-    world.put(ServiceSpec(name=make_spec().name, source=module))
+    world.put(ServiceSpec(name=make_spec().name, source=module, ports=make_spec().ports))
     world.think_all()
     assert [allocation.runtime.value for allocation in view(world).allocations] == ["docker", "wasm"]
     assert view(world).workload == "sha256:aaaaaaaaaaaa"
