@@ -156,6 +156,7 @@ def _build_entries(build: BuildSpec, request: ImageBuild) -> list[_Entry]:
         found = _entries(root, _list(root, ignore_file(root, build.dockerfile)))
     else:
         found = _entries(root, list_context(root, request.dockerfile))
+    found = [entry for entry in found if entry[1] not in build.left_out]
     for index, other in enumerate(map(Path, build.directories)):
         found += _entries(other, _list(other, other / ".dockerignore"), f"{CONTEXTS_DIRECTORY}/{index}/")
     return found

@@ -47,15 +47,19 @@ def _read(dockerfile: Path) -> str:
     return content.decode(errors="replace")
 
 
-def bases_of(build: BuildSpec) -> tuple[str, ...]:
-    """List the images that `build` uses, as far as its Dockerfile is local and readable."""
+def dockerfile_text(build: BuildSpec) -> str:
+    """Return the Dockerfile of `build`; empty unless it is local and readable."""
     try:
-        text = build.options.dockerfile_text or (
+        return build.options.dockerfile_text or (
             "" if build.options.url else _read(Path(build.context, build.dockerfile))
         )
     except InvalidRequestError:
-        text = ""  # the build reports it
-    return images_used(text.encode(), build.args, build.options)
+        return ""  # the build reports it
+
+
+def bases_of(build: BuildSpec) -> tuple[str, ...]:
+    """List the images that `build` uses, as far as its Dockerfile is local and readable."""
+    return images_used(dockerfile_text(build).encode(), build.args, build.options)
 
 
 def in_build_order(builds: Sequence[BuildSpec]) -> list[BuildSpec]:

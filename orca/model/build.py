@@ -73,6 +73,7 @@ class BuildSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
     `image` is the tag to produce, as named by the service's `ContainerImage`. `context` is the absolute build
     directory, or `options.url`. `dockerfile` is absolute or relative to `context`. `target` is a build stage, by
     default the last. `directories` are the absolute paths of `options.local_contexts`.
+    `left_out` are files that are not sent, relative to `context`.
     """
 
     service: ServiceId
@@ -83,3 +84,4 @@ class BuildSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
     target: str | None = None
     options: BuildOptions = BuildOptions()
     directories: tuple[str, ...] = ()
+    left_out: tuple[str, ...] = ()

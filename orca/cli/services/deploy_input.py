@@ -1,7 +1,7 @@
 """Load service files in the context of what the cluster already runs."""
 
 import posixpath
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from functools import cache, partial
 from pathlib import Path
 
@@ -13,6 +13,7 @@ from orca.cli.services.deploy_variables import StoredVariables
 from orca.cli.services.service_files import FileOptions, LoadedInput, fence_of, load_input
 from orca.cli.services.unstored_variables import check_nothing_is_reset
 from orca.client import NodeClient
+from orca.commands.deploy import DeployInput
 from orca.commands.project_directories import LocalSources, Upload, with_project_directories
 from orca.errors import ConflictError, InvalidSpecError, OrcaError
 from orca.model.ids import ProjectName, ServiceId, display_name, split_service_id
@@ -42,11 +43,11 @@ async def load_for_cluster(
     options = replace(options, compose=compose)
     loaded = await _load_as_deployed(client, paths, options)
     given = stored.complete(loaded)
+    env_files = {Path(posixpath.normpath(f"{own.base}/{key}")) for _, own in loaded.variables for key in own.defined}
+    if given.builds and not options.is_foreign:  # a commit has only tracked files
+        given = await _in_thread(_without_env_files, given, in_checkout, env_files)
     if upload is not None:
         service_files = () if options.is_foreign else loaded.service_files
-        env_files = {
-            Path(posixpath.normpath(f"{own.base}/{key}")) for _, own in loaded.variables for key in own.defined
-        }
         tracked = TrackedFiles(fence_of(paths, options)) if options.is_foreign else in_checkout
         sources = LocalSources(service_files, tracked, env_files)
         given = await with_project_directories(client, given, loaded.binds, sources, upload)
@@ -58,6 +59,14 @@ async def load_for_cluster(
         from_git = stored.replies[options.project].from_git
         await check_nothing_is_reset(client, options.project, from_git, loaded, given.specs, load_with)
     return await _with_kept_services(client, replace(loaded, given=given), options, fence_of(paths, options))
+
+
+def _without_env_files(given: DeployInput, tracked: TrackedFiles, env_files: Collection[Path]) -> DeployInput:
+    from orca.commands.env_files_in_builds import without_env_files
+
+    results = [without_env_files(build, tracked, env_files) for build in given.builds]
+    warnings = (warning for _, warning in results if warning)
+    return replace(given, builds=tuple(build for build, _ in results), warnings=(*given.warnings, *warnings))
 
 
 async def _with_kept_services(
