@@ -74,7 +74,8 @@ class RestoreRequest(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tr
     """Returns a project to `at_ms`, to the moment before release `before_release`, or to before its last restore.
 
     Release 0 means the last deploy. The volumes in `skip` stay as they are, and so does the code with `keeps_release`.
-    With `keeps_secrets`, the values that have replaced others since then stay.
+    With `keeps_secrets`, the values that have replaced others since then stay. With `returns_secrets`, the
+    earlier ones return, which is the default unless a value was set by hand.
     `source` is `snapshots` or `repository`; by default the one with the latest data. If `plan` is set, the restore is
     rejected unless it would do just what the plan with that digest showed.
 
@@ -87,6 +88,7 @@ class RestoreRequest(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tr
     skip: Annotated[tuple[str, ...], msgspec.Meta(max_length=1000)] = ()
     keeps_release: bool = False
     keeps_secrets: bool = False
+    returns_secrets: bool = False
     source: Annotated[str, msgspec.Meta(pattern="^(|snapshots|repository)$")] = ""
     backup: Annotated[str, msgspec.Meta(max_length=64)] = ""
     volume: Annotated[str, msgspec.Meta(max_length=300)] = ""

@@ -16,12 +16,13 @@ from node.app_data.history.rpc import ListSnapshots
 from node.app_data.restores.sources import SNAPSHOTS, SourceFinder
 from node.core.plan_digests import check_plan
 from node.core.proposer import Proposer
+from node.services.restores.plan_review import replaced_by_hand
 from node.services.restores.planner import RestorePlanner
 from node.services.restores.prerequisites import Prerequisites
 from node.services.restores.release_choice import Goals
 from node.services.restores.undone_warnings import risky_rollbacks
 from node.services.restores.views import restore_points, restore_reply
-from orca.errors import InvalidRequestError, NotFoundError
+from orca.errors import ConflictError, InvalidRequestError, NotFoundError
 from orca.model.ids import ProjectName, RequestId
 from orca.model.restore import CancelRequest, RestorePlan, RestoreReply, RestoreRequest
 from orca.model.roles_and_ca_states import Author
@@ -62,7 +63,7 @@ class RestoreOperations:
 
     async def plan(self, project: ProjectName, request: RestoreRequest, by: Author) -> RestorePlan:
         """Return what `restore` would do."""
-        plan, _ = await self._checked_plan(project, request, by)
+        plan, _, _ = await self._checked_plan(project, request, by)
         return plan
 
     async def restore(self, project: ProjectName, request: RestoreRequest, by: Author) -> RestoreReply:
@@ -74,8 +75,15 @@ class RestoreOperations:
             if latest is not None and latest.id == request.request_id:
                 return await self.show(project)
 
-        plan, goals = await self._checked_plan(project, request, by)
+        plan, goals, revisions = await self._checked_plan(project, request, by)
         check_plan("restore", request.plan, plan.digest)
+        has_chosen = request.keeps_secrets or request.returns_secrets
+        if not has_chosen and (names := replaced_by_hand(self.proposer.state, revisions)):
+            raise ConflictError(
+                f"a new value was set by hand for {', '.join(names)} since then; nothing was changed",
+                hint="add --keep-secrets if the earlier value has leaked or was revoked, or --earlier-secrets if the "
+                "data needs it, as a database needs its password",
+            )
 
         stamp = self.proposer.stamp(by, request.request_id)
         command = RestoreProject(
@@ -106,11 +114,13 @@ class RestoreOperations:
 
     async def _checked_plan(
         self, project: ProjectName, request: RestoreRequest, by: Author
-    ) -> tuple[RestorePlan, Goals]:
-        """Return the plan and the services' goals, if the author may run that code and the cluster still can."""
+    ) -> tuple[RestorePlan, Goals, list[RevisionRecord]]:
+        """Return the plan, the goals and their revisions, if the author may run that code and the cluster still can."""
         targets = (request.at_ms is not None, request.before_release is not None, bool(request.backup), request.is_undo)
         if sum(targets) != 1:
             raise InvalidRequestError("name exactly one of a time, a deploy, a backup, or the undoing of a restore")
+        if request.keeps_secrets and request.returns_secrets:
+            raise InvalidRequestError("--keep-secrets and --earlier-secrets contradict each other; give only one")
         if request.backup and request.source == SNAPSHOTS:
             raise InvalidRequestError("a backup is in the repository; remove `--from snapshots`")
 
@@ -123,7 +133,7 @@ class RestoreOperations:
         await self.check_ports([revision.spec for revision in revisions])
         restored_volumes = {source.volume for source in plan.sources}
         await self.prerequisites.check(planner.starting_specs(goals, revisions), restored_volumes)
-        return plan, goals
+        return plan, goals, revisions
 
 
 def _require_project(state: ClusterState, project: ProjectName) -> None:

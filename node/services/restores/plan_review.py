@@ -72,10 +72,23 @@ def _review_revision(state: ClusterState, revision: RevisionRecord) -> Iterator[
             duration = " until its next deploy" if is_cluster_wide else ""
             yield (
                 f"{name} returns to the earlier value of the secret {secret}{duration}, because the data may need it; "
-                "if that value was revoked or has leaked, add --keep-secrets"
+                "add --earlier-secrets to confirm that, or --keep-secrets if that value was revoked or has leaked"
             )
         elif stored is not None and secret not in stored.revision.secrets and present.created_at_ms > revision.at_ms:
             yield f"the secret {secret} was deleted and set again; {name} gets a value that may not fit the data"
+
+
+def replaced_by_hand(state: ClusterState, revisions: Sequence[RevisionRecord]) -> list[str]:
+    """Return the secrets that `revisions` take back to a value which a user has replaced, perhaps after a leak."""
+    names = set()
+    for revision in revisions:
+        present = present_pins(state, revision.spec)
+        for name, pin in replica_pins(revision.spec, pins_of(state, revision)).items():
+            # An undo goes forward, to the value that the restore has replaced.
+            is_earlier = name in present and pin.version < present[name].version
+            if is_earlier and not state.secrets[present[name].secret].is_deployed:
+                names.add(name)
+    return sorted(names)
 
 
 def _earlier_secrets(state: ClusterState, revision: RevisionRecord) -> tuple[str, ...]:

@@ -37,6 +37,7 @@ if TYPE_CHECKING:
     option("--skip", metavar="VOLUME", multiple=True, help="Leave this volume as it is."),
     option("--keep-release", "keeps_release", is_flag=True, help="Keep the present code."),
     option("--keep-secrets", "keeps_secrets", is_flag=True, help="Keep the values of secrets that were set since."),
+    option("--earlier-secrets", "returns_secrets", is_flag=True, help="Return those secrets to their earlier values."),
     option("--from", "source", type=click.Choice(["snapshots", "repository"]), help="Use only this source."),
     option("--dry-run", "is_dry_run", is_flag=True, help="Only show the plan."),
     option("--detach", "-d", "is_detached", is_flag=True, help="Do not wait."),
@@ -66,6 +67,7 @@ async def restore_command(  # noqa: PLR0913 - one for each option
     skip: tuple[str, ...],
     keeps_release: bool,
     keeps_secrets: bool,
+    returns_secrets: bool,
     source: str | None,
     is_dry_run: bool,
     is_detached: bool,
@@ -109,6 +111,7 @@ async def restore_command(  # noqa: PLR0913 - one for each option
             skip=skip,
             keeps_release=keeps_release,
             keeps_secrets=keeps_secrets,
+            returns_secrets=returns_secrets,
             source=source or "",
         )
         status = await _begin(session, client, name, request, is_dry_run=is_dry_run, is_sure=is_sure)

@@ -136,7 +136,7 @@ class GoingBack:
         """Run a restore that returns to `release`. `check` gets its status and its start, once it has succeeded."""
         previous = self._wait(lambda: self._status(self._operator.host), "the last restore is known").get("restore")
         began_at = time.time()
-        is_reported_done = self._operator.orca("restore", PRESS, *options, "--yes")
+        is_reported_done = self._operator.orca("restore", PRESS, *options, "--earlier-secrets", "--yes")
         had_faults = self.has_faults
         if not is_reported_done and not had_faults:
             self._history.violate(f"a restore of {PRESS} failed without a fault")

@@ -6,7 +6,7 @@ import { el } from "../app/vue.js";
 import { field, openDialog } from "./dialog.js";
 import { choiceCheckbox, choiceInput, choiceSelect, openPlanDialog } from "./plan-dialog.js";
 
-const KEEP_NOTHING = { keeps_release: false, keeps_secrets: false };
+const KEEP_NOTHING = { keeps_release: false, keeps_secrets: false, returns_secrets: false };
 
 function keepOptions(choices) {
   // The plan's warnings name the CLI's flags.
@@ -14,6 +14,7 @@ function keepOptions(choices) {
     "div.row",
     choiceCheckbox(choices, "keeps_release", ["Keep the code", el("code", "--keep-release")]),
     choiceCheckbox(choices, "keeps_secrets", ["Keep new secrets", el("code", "--keep-secrets")]),
+    choiceCheckbox(choices, "returns_secrets", ["Use earlier secrets", el("code", "--earlier-secrets")]),
   );
 }
 

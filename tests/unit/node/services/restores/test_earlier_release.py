@@ -8,7 +8,7 @@ from consensus.state.commands.services_and_plans import RollbackProject
 from consensus.state.secret_pins import allocation_pins
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
 from node.core.service_lookup import referenced_blobs, retained_specs
-from orca.errors import ConflictError, NotFoundError
+from orca.errors import ConflictError, NotFoundError, OrcaError
 from orca.model.allocation import DesiredStatus
 from orca.model.restore import UNDO_MS
 from orca.model.spec import FileSpec, MountKind, MountSpec, RouteSpec
@@ -219,7 +219,11 @@ async def test_a_rotated_secret_returns_with_the_data_unless_it_is_to_be_kept(ke
     latest = set_password(world)
     request = {"at_ms": world.snapshots[-1], "keeps_secrets": keeps_secrets}
     assert any("--keep-secrets" in text for text in (await world.plan_restore(**request)).warnings) != keeps_secrets
-    await world.complete(**request)
+    for is_chosen in (False, True):
+        with pytest.raises(OrcaError, match=r"set by hand|contradict"):
+            await world.complete(**request | {"keeps_secrets": is_chosen, "returns_secrets": is_chosen})
+    assert "shop" not in world.state.restores
+    await world.complete(**request, returns_secrets=not keeps_secrets)
     assert password_of(world) == (latest if keeps_secrets else first)
     if not is_removed:
         await world.complete(is_undo=True)
@@ -230,7 +234,7 @@ async def test_a_deploy_after_a_restore_keeps_the_password_that_the_data_has():
     world, first = with_password()
     at_ms = world.snapshots[-1]
     latest = set_password(world)
-    await world.complete(at_ms=at_ms)
+    await world.complete(at_ms=at_ms, returns_secrets=True)
     assert world.state.secrets[PASSWORD].version == first
 
     deploy(world, web("2", env={"VERSION": "2", "PASSWORD": "${secrets.password}"}))
