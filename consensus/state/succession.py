@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from consensus.state.cluster import ClusterState
 from consensus.state.records import FormerNodes, ServiceRecord
 from consensus.state.schema_gates import SchemaGate
-from orca.model.allocation import Allocation
+from orca.model.allocation import Allocation, DesiredStatus
 from orca.model.ids import NodeId
 from orca.model.spec import ContainerImage, ServiceSpec
 
@@ -70,13 +70,19 @@ def former_nodes(record: ServiceRecord, template: str) -> tuple[NodeId, ...]:
 
 
 def remember_nodes(state: ClusterState, forgotten: Iterable[Allocation]) -> None:
-    """Record where replicas have left their files, because their successors may be placed much later."""
+    """Record where replicas have left their files, because their successors may be placed much later.
+
+    A takeover forgets replicas that were never told to stop. No successor must wait for their node.
+    """
     for replica in forgotten:
-        if not may_have_successor(state, replica):
+        if not may_have_successor(state, replica) or state.services[replica.service].spec.is_global:
             continue
         record = state.services[replica.service]
         known = former_nodes(record, replica.template)
-        if replica.node not in known and not record.spec.is_global:
-            nodes = (*(node for node in known if node in state.nodes), replica.node)
-            former = FormerNodes(key=container_key(replica.template), nodes=nodes)
+        nodes = {node for node in known if node in state.nodes and node != replica.node}
+        group = state.failover.get(record.spec.project)
+        if replica.desired is DesiredStatus.STOPPED or (group is not None and group.is_switching_over):
+            nodes.add(replica.node)
+        if nodes != set(known):
+            former = FormerNodes(key=container_key(replica.template), nodes=tuple(sorted(nodes)))
             state.services[record.id] = replace(record, former_nodes=former)

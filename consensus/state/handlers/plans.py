@@ -28,6 +28,7 @@ from orca.model.units import WallMs, is_in_future
 def apply_plan(state: ClusterState, at: StateRevision, plan: CommitPlan) -> HandlerResult:
     """Apply a plan atomically; reject it if it is stale or inconsistent with the state."""
     _check(state, plan)
+    remember_nodes(state, [state.allocations[allocation] for allocation in plan.forgets])
     for placement in plan.placements:
         state.allocations[placement.id] = placement
         settle_volumes(state, placement)
@@ -45,7 +46,6 @@ def apply_plan(state: ClusterState, at: StateRevision, plan: CommitPlan) -> Hand
         if plan.is_balanced and settings.rebalancing is Rebalancing.ONCE:
             settings = msgspec.structs.replace(settings, rebalancing=Rebalancing.NEVER)
         state.settings = settings
-    remember_nodes(state, [state.allocations[allocation] for allocation in plan.forgets])
     for allocation in dict.fromkeys(plan.forgets):
         del state.allocations[allocation]
     for service, results in plan.results.items():

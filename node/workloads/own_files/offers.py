@@ -52,8 +52,8 @@ class Offers:
 
     async def keep(self, allocation: AllocationId) -> None:
         """Make a parcel of a container that is about to be removed. Raises OrcaError if its data would be lost."""
-        replica = self._state().allocations.get(allocation)
-        if replica is None or not may_have_successor(self._state(), replica):
+        replica = self._state().allocations.get(allocation) or await self._forgotten_replica(allocation)
+        if not may_have_successor(self._state(), replica):
             return
         own_files = await self._docker.own_files(allocation)
         if own_files.is_running:
@@ -78,6 +78,18 @@ class Offers:
             if parcel.has_data:
                 message = f"cannot keep the files in {', '.join(survey.directories)}: {error}"
                 raise RuntimeFailedError(message, hint="free space in the node's data directory") from error
+
+    async def _forgotten_replica(self, allocation: AllocationId) -> Allocation:
+        """Describe a container that the cluster has given up, as in a takeover. It counts as older than any other."""
+        instance = await self._docker.status(allocation)
+        return Allocation(
+            id=allocation,
+            service=instance.service,
+            revision=instance.revision,
+            template=instance.template,
+            slot=instance.slot,
+            node=self._node,
+        )
 
     def forget(self, allocation: AllocationId) -> None:
         """Note that a replica has left the cluster state."""

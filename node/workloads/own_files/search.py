@@ -111,10 +111,10 @@ class FileSearch:
             self._changed(replica.id)
 
     async def _start_of(self, allocation: AllocationId) -> tuple[WallMs, WallMs]:
-        """Return when the latest run began, and when its start ends. Without a record, every file counts as later."""
+        """Return when the latest run began, and when its start ends. Without a status, it is taken to end now."""
         status = self._observed.statuses.get(allocation)
         if status is None or status.started_at_ms is None:
-            return WallMs(0), WallMs(0)
+            return self._wall(), self._wall()
         ready_since_ms = status.ready_since_ms or status.started_at_ms
         return status.started_at_ms, await self._start_end(allocation, status.started_at_ms, ready_since_ms)
 

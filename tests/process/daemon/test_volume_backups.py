@@ -122,7 +122,7 @@ def test_file_that_is_mounted_by_itself_is_backed_up_and_restored_as_a_file(node
     node.cli("deploy", node.file("orca.toml", service)).good()
     until(lambda: ledger.read_text() == "first\nbegun\n", "the service has written")
     key = node.file("key", node.cli("backup", "key", "--new").good().out)
-    (volume,) = (one["id"] for one in node.get("/v1/volumes").json()["volumes"])
+    (volume,) = (f"{one['project']}/{one['name']}" for one in node.get("/v1/volumes").json()["volumes"])
     file = str(node.directory / "ledger.age")
     node.cli("backup", "volume", volume, file).good()
     node.cli("stop", "ledger").good()

@@ -90,8 +90,8 @@ def test_every_volume_with_data_is_either_backed_up_or_named():
     world.remove("default/old")
     world.stop("default/web")
     copies, left_out = coverage(world.state, ["med*"])
-    assert [one.volume for one in copies] == ["default/data"]
-    assert [one.split()[-1] for one in left_out] == ["default/media", "default/nfs", "default/old", "(/srv/app.db)"]
+    assert [one.volume for one in copies] == ["default/data", "default/srv-app-db-fe9a0340"]
+    assert [one.split()[-1] for one in left_out] == ["default/media", "default/nfs", "default/old"]
 
 
 def test_files_cover_only_what_running_services_ask_for():
@@ -102,8 +102,8 @@ def test_files_cover_only_what_running_services_ask_for():
         make_spec("other", mounts=(MountSpec(target="/other", source="other"),)),
     )
     copies, left_out = coverage(world.state, by_default=False)
-    assert [copy.volume for copy in copies] == ["default/data", "default/nfs"]
-    assert [label.split()[-1] for label in left_out] == ["default/other", "(/srv/app.db)"]
+    assert [copy.volume for copy in copies] == ["default/data", "default/nfs", "default/srv-app-db-fe9a0340"]
+    assert [label.split()[-1] for label in left_out] == ["default/other"]
     world.stop("default/web")
     world.settle()
     assert not coverage(world.state, by_default=False)[0]
