@@ -1,14 +1,28 @@
 """Make libraries trust the host's certificate authorities, or those in `SSL_CERT_FILE` and `SSL_CERT_DIR`.
 
-Orca's own connections do, through `ssl.create_default_context`. But `requests`, botocore, Apprise and others load
+Orca's own connections do, through `client_context`. But `requests`, botocore, Apprise and others load
 certifi's list, which lacks a company's private authority. So a process that uses such a library calls
 `trust_host_authorities`, and a child process is started with `library_command`.
+
+Both accept what curl and Docker accept. Python by itself refuses an authority from a plain `openssl req -x509`.
 """
 
 import functools
 import runpy
 import sys
-from typing import Any
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    import ssl
+
+
+def client_context(*, cafile: str | None = None, cadata: str | None = None) -> ssl.SSLContext:
+    """Return a context that trusts the given authorities, or else the host's. It blocks, and raises OSError."""
+    import ssl
+
+    context = ssl.create_default_context(cafile=cafile, cadata=cadata)
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+    return context
 
 
 def library_command(module: str) -> list[str]:
@@ -26,13 +40,15 @@ def trust_host_authorities() -> None:
 
     import certifi
 
+    # `ssl.create_default_context` reads the flag there. Other contexts lose it when they load their authorities.
+    vars(sys.modules["_ssl"])["VERIFY_X509_STRICT"] = 0
     paths = ssl.get_default_verify_paths()
-    if not (paths.cafile or paths.capath):
-        return  # a host that has no authorities, where the executable uses certifi's too
+    has_authorities = bool(paths.cafile or paths.capath)  # without any, the executable uses certifi's too
     load = ssl.SSLContext.load_verify_locations
 
     def load_or_replace(context: ssl.SSLContext, cafile: Any = None, capath: Any = None, cadata: Any = None) -> None:
-        if cafile == certifi.where():
+        context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+        if has_authorities and cafile == certifi.where():
             context.set_default_verify_paths()
         else:
             load(context, cafile, capath, cadata)

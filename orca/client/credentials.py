@@ -8,6 +8,7 @@ import msgspec
 
 from orca.client.node_discovery import NodeAddress
 from orca.errors import InvalidRequestError
+from orca.host_trust import client_context
 from orca.text import decode_text
 
 if TYPE_CHECKING:
@@ -39,7 +40,7 @@ class Credentials(msgspec.Struct, frozen=True, kw_only=True):
         import ssl  # imported late: it costs as much as the rest of a simple command
 
         try:
-            context = ssl.create_default_context(cafile=self.ca_file or None)
+            context = client_context(cafile=self.ca_file or None)
         except (OSError, ssl.SSLError) as error:
             raise InvalidRequestError(f"cannot use the CA file {self.ca_file}: {error}") from error
         if self.ca_file:

@@ -13,6 +13,7 @@ from orca.client.node_discovery import NodeAddress, parse_address
 from orca.client.responses import reason_of, unreachable
 from orca.client.tls import HANDSHAKE_S, tls_connector
 from orca.errors import AddressInUseError, NotAvailableError
+from orca.host_trust import client_context
 from orca.http import Connect
 from orca.model.session_view import RELAY_ALPN, RELAY_HEADER
 
@@ -46,7 +47,7 @@ async def find_dashboard(client: NodeClient, address: NodeAddress, credentials: 
     if not tcp.is_tls:
         return Dashboard(url)
     authorities = (await client.authorities()).authorities
-    context = ssl.create_default_context(cadata="\n".join(one.certificate for one in authorities))
+    context = client_context(cadata="\n".join(one.certificate for one in authorities))
     context.check_hostname = False  # only nodes have certificates from this CA
     return Dashboard(url, _relay_connector(tcp, context))
 

@@ -28,12 +28,19 @@ def _general(name: str) -> x509.GeneralName:
         return x509.DNSName(name)
 
 
+_SIGNS_CERTIFICATES = x509.KeyUsage(
+    digital_signature=True, content_commitment=False, key_encipherment=False, data_encipherment=False,
+    key_agreement=False, key_cert_sign=True, crl_sign=True, encipher_only=False, decipher_only=False,
+)  # fmt: skip
+
+
 class TestAuthority:
     """Signs certificates for any name."""
 
     __test__ = False
 
-    def __init__(self, name: str = "a CA for tests") -> None:
+    def __init__(self, name: str = "a CA for tests", *, is_homemade: bool = False) -> None:
+        """A homemade one lacks a key usage, like that of a plain `openssl req -x509`."""
         self.key = ec.generate_private_key(ec.SECP256R1())
         self.name = _named(name)
         now = datetime.now(UTC)
@@ -42,6 +49,8 @@ class TestAuthority:
         built = built.not_valid_before(now - timedelta(days=1)).not_valid_after(now + timedelta(days=90))
         built = built.add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
         built = built.add_extension(x509.SubjectKeyIdentifier.from_public_key(self.key.public_key()), critical=False)
+        if not is_homemade:
+            built = built.add_extension(_SIGNS_CERTIFICATES, critical=True)
         self.certificate = built.sign(self.key, SHA256())
         self.pem = self.certificate.public_bytes(Encoding.PEM)
 

@@ -1,6 +1,5 @@
 """Let a model behind an OpenAI-compatible endpoint write a summary."""
 
-import ssl
 from collections.abc import Callable
 from typing import Final
 from urllib.parse import urlsplit
@@ -22,6 +21,7 @@ from orca.client.stream_parser import SseParser
 from orca.client.tls import tls_connector
 from orca.config import SummarySection
 from orca.errors import InvalidRequestError, NotAvailableError, PeerProtocolError
+from orca.host_trust import client_context
 from orca.http import Connect, HttpClient, HttpStream, tcp_connector
 from orca.text import read_text_file
 from orca.version import VERSION
@@ -114,7 +114,7 @@ class EndpointWriter:
         connect = tcp_connector(host, place.port or (443 if is_secure else 80))
         if not is_secure:
             return connect
-        return tls_connector(connect, await trio.to_thread.run_sync(ssl.create_default_context), host)
+        return tls_connector(connect, await trio.to_thread.run_sync(client_context), host)
 
 
 async def _read_events(response: HttpStream, key: str, on_text: Callable[[str], None]) -> None:

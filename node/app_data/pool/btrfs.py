@@ -79,5 +79,7 @@ async def run(*command: str | Path) -> str:
 def failure(program: str, errors: bytes) -> ConflictError:
     """Return the error of a program that has failed."""
     lines = errors.decode(errors="replace").splitlines() or ["no reason given"]
+    if lines[0].startswith("Traceback"):  # one of Orca's own programs has crashed
+        lines.reverse()
     reason = next((line for line in lines if line.startswith("ERROR: ")), lines[0]).removeprefix("ERROR: ")
     return ConflictError(f"{program} failed: {reason[:300]}")

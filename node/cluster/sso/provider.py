@@ -28,6 +28,7 @@ from node.cluster.sso.validation import DEFAULT_PORTS, DISCOVERY_PATH, is_secure
 from orca.client.responses import reason_of
 from orca.client.tls import tls_connector
 from orca.errors import UNREADABLE, InvalidRequestError, NotAvailableError, PeerProtocolError, UnauthorizedError
+from orca.host_trust import client_context
 from orca.http import HttpClient, HttpReply, tcp_connector
 from orca.model.sso import SsoSettings
 from orca.version import VERSION
@@ -337,6 +338,6 @@ async def _send(settings: SsoSettings, method: str, url: str, headers: Mapping[s
 @lru_cache(maxsize=2)
 def _tls_context(ca_pem: str) -> ssl.SSLContext:
     try:
-        return ssl.create_default_context(cadata=ca_pem or None)
+        return client_context(cadata=ca_pem or None)
     except (ssl.SSLError, TypeError) as error:  # the latter for text that is not ASCII
         raise InvalidRequestError("the provider's CA is not a certificate in PEM format") from error

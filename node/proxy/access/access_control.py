@@ -25,6 +25,7 @@ from node.proxy.routing.route_policy import RoutePolicy, redirect_url
 from orca.client.tls import tls_connector
 from orca.clock_rng_ids import Clock
 from orca.errors import OrcaError
+from orca.host_trust import client_context
 from orca.http import Connect, HttpClient, HttpReply, tcp_connector
 from orca.http.messages import Headers
 from orca.model.ids import ServiceId
@@ -227,7 +228,7 @@ class AccessControl:
         host, port = parts.hostname or "", parts.port or (443 if parts.scheme == "https" else 80)
         path = (parts.path or "/") + (f"?{parts.query}" if parts.query else "")
         if parts.scheme == "https" and self._tls is None:
-            self._tls = await trio.to_thread.run_sync(ssl.create_default_context)
+            self._tls = await trio.to_thread.run_sync(client_context)
 
         async def get(client: HttpClient) -> HttpReply:
             return await client.request("GET", path, headers=headers, body_bytes_max=_AUTH_RESPONSE_BYTES_MAX)

@@ -17,6 +17,7 @@ from node.core.egress_connector import DeniedError
 from node.runtime.wasm.byte_pipe import Pipe
 from node.runtime.wasm.guest_network import GuestNetwork
 from node.runtime.wasm.wagi import Headers, Response
+from orca.host_trust import client_context
 
 _HEAD_BYTES_MAX: Final = 64 * 1024
 _READ_BYTES: Final = 64 * 1024
@@ -161,7 +162,7 @@ class Exchange:
 
 @functools.cache
 def _tls_context() -> ssl.SSLContext:
-    return ssl.create_default_context()
+    return client_context()
 
 
 def _seconds(timeout_ns: int | None) -> float:

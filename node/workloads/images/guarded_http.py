@@ -1,7 +1,6 @@
 """Request URLs that a project chose. Each connection, also after a redirect, must pass the egress guard."""
 
 import base64
-import ssl
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 from functools import partial
@@ -16,6 +15,7 @@ from node.core.egress_connector import DeniedError, Guard
 from orca.client.responses import reason_of
 from orca.client.tls import tls_connector
 from orca.errors import ForbiddenError, PeerProtocolError
+from orca.host_trust import client_context
 from orca.http import Connect, HttpClient, HttpConnection, HttpStream, tcp_connector
 from orca.version import VERSION
 
@@ -132,7 +132,7 @@ def _login(url: SplitResult, header: str) -> dict[str, str]:
 async def _secured(connect: Connect, url: SplitResult) -> Connect:
     if url.scheme != "https":
         return connect
-    return tls_connector(connect, await trio.to_thread.run_sync(ssl.create_default_context), url.hostname or "")
+    return tls_connector(connect, await trio.to_thread.run_sync(client_context), url.hostname or "")
 
 
 def _proxy_for(url: str) -> SplitResult | None:

@@ -3,7 +3,6 @@
 The demo prints the equivalent `curl` commands but uses Python's TLS client, trusting only that CA.
 """
 
-import ssl
 import time
 from pathlib import Path
 from typing import Any, Final, cast
@@ -14,6 +13,7 @@ from orca.cli.demos.node import DemoNode, proxy_get
 from orca.cli.demos.steps import HEAL_S_MAX, Demo
 from orca.client.tls import HandshakeError, tls_connector
 from orca.errors import NodeUnreachableError, NotAvailableError
+from orca.host_trust import client_context
 from orca.http import tcp_connector
 
 HOST: Final = "hello.internal"
@@ -113,7 +113,7 @@ async def _get_with_retry(node: DemoNode, ca: Path) -> dict[str, Any]:
 
 async def _https_get(node: DemoNode, ca: Path, host: str) -> dict[str, Any]:
     """GET over TLS and return the connection details and body. Raises NodeUnreachableError."""
-    context = ssl.create_default_context(cafile=str(ca))
+    context = client_context(cafile=str(ca))
     details: dict[str, Any] = {}
 
     async def connect() -> trio.abc.Stream:

@@ -82,11 +82,13 @@ def terminal(
     *args: str, environ: Mapping[str, str], rows: int = 30, columns: int = 100, program: tuple[str, ...] = ORCA
 ) -> Iterator[Terminal]:
     """Run `orca ARGS`, or another `program`, in its own terminal. It is killed at the end."""
-    pid, master = pty.fork()
-    if not pid:
-        os.chdir(ROOT)
-        os.execvpe(program[0], [*program, *args], {**environ, "TERM": "xterm"})
+    master, own = pty.openpty()
     fcntl.ioctl(master, termios.TIOCSWINSZ, struct.pack("HHHH", rows, columns, 0, 0))
+    # This process has threads, so it must not fork.
+    streams = [(os.POSIX_SPAWN_DUP2, own, number) for number in (0, 1, 2)]
+    command = ["/usr/bin/setsid", "--ctty", "env", f"--chdir={ROOT}", *program, *args]
+    pid = os.posix_spawn(command[0], command, {**environ, "TERM": "xterm"}, file_actions=streams)
+    os.close(own)
     made = Terminal(master, pid)
     try:
         yield made

@@ -43,7 +43,7 @@ class Handler(socketserver.BaseRequestHandler):
 
 @pytest.fixture
 def authority():
-    return TestAuthority("office")
+    return TestAuthority("office", is_homemade=True)
 
 
 @pytest.fixture
@@ -71,7 +71,7 @@ def trust(authority, tmp_path, monkeypatch):
 
     def install(way):
         directory.mkdir()
-        file.write_bytes(authority.pem if way == "file" else TestAuthority("stranger").pem)
+        file.write_bytes(authority.pem if way == "file" else TestAuthority("stranger", is_homemade=True).pem)
         if way == "directory":
             (directory / "office.pem").write_bytes(authority.pem)
             subprocess.run(["openssl", "rehash", directory], check=True)

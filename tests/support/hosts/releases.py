@@ -29,6 +29,13 @@ def working_tree():
     return ROOT
 
 
+def _add_missing_calls(release):
+    """The first releases ran only on a distribution's Python, and call functions that a portable build lacks."""
+    if not (release / "node/core/system_calls.py").exists():
+        with (release / "orca/__init__.py").open("a") as package:
+            package.write(Path(__file__).with_name("missing_calls.py").read_text())
+
+
 def export_commit(commit):
     """Return a cached directory with the packages of `commit`."""
     found = subprocess.run(["git", "rev-parse", f"{commit}^{{commit}}"], cwd=ROOT, capture_output=True, check=False)
@@ -41,6 +48,7 @@ def export_commit(commit):
         partial = Path(tempfile.mkdtemp(prefix="partial-", dir=CACHE))
         archive = subprocess.run(["git", "archive", commit, *PACKAGES], cwd=ROOT, capture_output=True, check=True)
         subprocess.run(["tar", "-x", "-C", partial], input=archive.stdout, check=True)
+        _add_missing_calls(partial)
         compileall.compile_dir(partial, quiet=1)
         try:
             partial.rename(directory)

@@ -5,6 +5,7 @@ empty chunk. The process prints `DONE` for each. After an error it prints the re
 """
 
 import errno
+import inspect  # noqa: F401 - contextlib imports it on first use, when the process could no longer find it
 import os
 import sys
 from collections.abc import Generator

@@ -378,11 +378,11 @@ async def test_no_path_encoding_bypasses_route_rules() -> None:
     async with proxy_world() as world:
         await world_with(world, RouteRules(), routes)
         for _ in ("the long way", "in the lane"):
-            for path in (b"admin", b"admin/a%2Fb", b"admin;v=1/x", b"caf%C3%A9"):
+            for path in (b"admin", b"admin/a%2Fb", b"admin;v=1/x", b"caf%C3%A9", b"caf%c3%a9"):
                 assert await status_of(world, path) == 403, path
             for path in (
                 *(b"open/../admin", b"open/%2e%2E/admin", b"open/..;/admin", b"open%2F..%2Fadmin", b"a/..%5Cadmin"),
-                *(b"/admin", b"./admin", b"%61dmin", b"admin%2Fusers", b";/admin", b"caf%c3%a9"),
+                *(b"/admin", b"./admin", b"%61dmin", b"admin%2Fusers", b";/admin"),
             ):
                 assert await status_of(world, path) == 400, path
             assert await status_of(world) == 200
