@@ -2,12 +2,14 @@
 
 import pytest
 
+from node.workloads.own_files.survey import START_MARGIN_MS
 from tests.support.apps.failover import wait_for_protection
 from tests.support.apps.small_projects import SmallProject
 from tests.support.hosts.cluster import running_cluster, wait_for
 from tests.support.hosts.compose_files import deploy_compose
 from tests.support.hosts.engines import current_docker, old_docker
 from tests.support.images import WEB_IMAGE
+from tests.support.waiting import pause
 
 pytestmark = pytest.mark.steps
 FIRST_START = """
@@ -131,6 +133,7 @@ def test_replica_with_only_the_files_of_its_start_serves_until_its_successor_doe
         cluster, "keyed", f"{FIRST_START} [ ! -e /app/app.pid ] || exit 1; : >/app/app.pid; {SERVE}"
     )
     wait_for(lambda: "app.pid" in run_in(cluster, service, "ls /app; true"), "the first start has ended")
+    pause(START_MARGIN_MS / 1000)
     (before,) = cluster.ready_replicas(service)
     files = run_in(cluster, service, DESCRIBE)
 

@@ -14,9 +14,11 @@ from node.workloads.own_files import layers
 from node.workloads.own_files.parcels import Parcels
 from node.workloads.own_files.policy import Parcel, running_predecessors
 from node.workloads.own_files.search import FileSearch, disposable_paths
+from node.workloads.own_files.survey import START_MARGIN_MS
 from orca.errors import InstanceNotFoundError, NotAvailableError, RuntimeFailedError
 from orca.model.allocation import Allocation
 from orca.model.ids import AllocationId, NodeId
+from orca.model.units import WallMs
 
 
 class Offer(msgspec.Struct, frozen=True, kw_only=True):
@@ -46,8 +48,8 @@ class Offers:
         self._search = search
         self._parcels = parcels
         self._changed = changed
-        self._copied: set[AllocationId] = set()
-        """The running replicas of which a successor has a copy."""
+        self._copied_at_ms: dict[AllocationId, WallMs] = {}
+        """When a successor began to copy each running replica."""
         self.yields_to: dict[AllocationId, AllocationId] = {}
 
     async def keep(self, allocation: AllocationId) -> None:
@@ -67,8 +69,9 @@ class Offers:
             return
 
         parcel = Parcel.of(replica, survey, self._wall())
-        if allocation in self._copied and not survey.is_writing:
-            parcel = msgspec.structs.replace(parcel, is_taken=True)
+        if (copied_at_ms := self._copied_at_ms.get(allocation)) is not None:
+            has_changed = survey.changed_at_ms >= copied_at_ms
+            parcel = msgspec.structs.replace(parcel, has_data=parcel.has_data or has_changed, is_taken=not has_changed)
         try:
             # A copy to another file system may outlast the deadline of a removal, and would then never end.
             with trio.CancelScope(shield=True):
@@ -93,7 +96,7 @@ class Offers:
 
     def forget(self, allocation: AllocationId) -> None:
         """Note that a replica has left the cluster state."""
-        self._copied.discard(allocation)
+        self._copied_at_ms.pop(allocation, None)
         self.yields_to.pop(allocation, None)
 
     async def offer(self, successor: Allocation) -> Offer:
@@ -134,7 +137,9 @@ class Offers:
 
         # The data that it has inherited may be a database, which it can write to at any moment.
         is_heir = await trio.to_thread.run_sync(layers.inherited_at_ms, own_files.layer) is not None
-        if survey.is_writing or not survey.is_movable or (parcel.has_data and is_heir):
+        # During a start, nothing tells the app's last step from a client's first write.
+        has_just_written = parcel.left_at_ms < survey.changed_at_ms + START_MARGIN_MS
+        if survey.is_writing or has_just_written or not survey.is_movable or (parcel.has_data and is_heir):
             self.yields_to[replica.id] = successor.id
             self._changed(replica.id)
             return Offer(is_pending=True)
@@ -170,7 +175,7 @@ class Offers:
     async def note_taken(self, parcel: Parcel) -> None:
         """Record that the archive of `parcel` has arrived. Raises OSError."""
         if parcel.is_live and parcel.replica.node == self._node:
-            self._copied.add(parcel.replica.id)
+            self._copied_at_ms[parcel.replica.id] = parcel.left_at_ms
             return
         async with self._parcels.lock(parcel.replica.id):
             stored = self._parcels.get(parcel.replica.id)

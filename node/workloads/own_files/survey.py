@@ -52,7 +52,8 @@ class Survey(NamedTuple):
     """What a container has outside its volumes.
 
     `directories` have its data. It `is_writing` if it has changed any since its start. Transient files, such as caches
-    and logs, count only towards `has_files`.
+    and logs, count only towards `has_files`. `changed_at_ms` is the last change of any other,
+    except for configuration.
     """
 
     directories: tuple[str, ...] = ()
@@ -60,6 +61,7 @@ class Survey(NamedTuple):
     has_files: bool = False
     has_lasting_files: bool = False
     is_movable: bool = True
+    changed_at_ms: WallMs = WallMs(0)
 
 
 def end_of_start(started_at_ms: WallMs, ready_since_ms: WallMs, opened_at_ms: WallMs | None) -> WallMs:
@@ -81,13 +83,17 @@ def survey_files(files: Iterable[OwnFile], start: Start, *, can_be_copied: bool 
     counts: Counter[str] = Counter()
     has_files = has_lasting_files = is_writing = False
     lasting_bytes = 0
+    changed_at_ms = WallMs(0)
     for file in files:
         has_files = True
         if is_transient(file.path):
             continue
         has_lasting_files = True
         lasting_bytes += file.size_bytes
-        if not file.size_bytes or _is_made_by_each_start(file, start):
+        if not file.size_bytes or _is_configuration(file, start):
+            continue
+        changed_at_ms = max(changed_at_ms, file.changed_at_ms)
+        if _is_written_again(file, start):
             continue
         is_writing = is_writing or file.changed_at_ms > start.ended_at_ms
         # Nobody can mount a volume at the root, so a file there stands for itself.
@@ -100,17 +106,20 @@ def survey_files(files: Iterable[OwnFile], start: Start, *, can_be_copied: bool 
         has_files=has_files,
         has_lasting_files=has_lasting_files,
         is_movable=can_be_copied and lasting_bytes <= MOVED_BYTES_MAX,
+        changed_at_ms=changed_at_ms,
     )
 
 
-def _is_made_by_each_start(file: OwnFile, start: Start) -> bool:
-    if file.changed_at_ms > start.ended_at_ms:
-        return False
-    if file.path.startswith("/etc/") and (file.is_public or _ACCOUNTS.fullmatch(file.path)):
-        return True
+def _is_configuration(file: OwnFile, start: Start) -> bool:
+    is_secret = not (file.is_public or _ACCOUNTS.fullmatch(file.path))
+    return file.path.startswith("/etc/") and not is_secret and file.changed_at_ms <= start.ended_at_ms
+
+
+def _is_written_again(file: OwnFile, start: Start) -> bool:
     if start.inherited_at_ms is None:
         return False
-    return file.changed_at_ms > max(start.inherited_at_ms, start.noticed_at_ms - START_MARGIN_MS)
+    began_at_ms = max(start.inherited_at_ms, start.noticed_at_ms - START_MARGIN_MS)
+    return began_at_ms < file.changed_at_ms <= start.ended_at_ms
 
 
 def _merge_subdirectories(counts: Counter[str]) -> Counter[str]:
