@@ -275,7 +275,7 @@ CATALOG: Final[Mapping[str, KnownImage]] = {
     "busybox": KnownImage(image="busybox:stable", memory="16Mi"),
     "alpine": KnownImage(image="alpine:3", memory="16Mi"),
     "python": KnownImage(image="python:3-slim", memory="128Mi"),
-    "node": KnownImage(image="node:22-slim", memory="128Mi", also=("nodejs",)),
+    "node": KnownImage(image="node:26-slim", memory="128Mi", also=("nodejs",)),
 }
 """Images by name, which also becomes the service name."""
 NAMES: Final[Mapping[str, str]] = {word: name for name, one in CATALOG.items() for word in (name, *one.also)}

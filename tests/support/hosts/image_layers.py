@@ -15,6 +15,8 @@ EXAMPLE = ROOT / "orca" / "examples" / "guestbook"
 REQUIREMENTS = EXAMPLE / "app" / "requirements.txt"
 PACKAGES = "postgresql,redis-server,nginx-light,python3,etcd-server,etcd-client,iperf3"
 SITE_PACKAGES = "usr/local/lib/python3.11/dist-packages"
+PIP_FOR_IMAGES = (sys.executable, "-m", "pip", "--python=/usr/bin/python3")
+"""The images have Debian's Python, and pip chooses dependencies by the one that it runs on."""
 UNUSED = (
     "dev/*", "var/cache/*", "var/lib/apt", "var/lib/dpkg", "var/lib/postgresql/*", "etc/ssl/private/*",
     "usr/share/doc", "usr/share/man", "usr/share/info", "usr/share/locale", "usr/share/i18n", "usr/share/perl*",
@@ -59,7 +61,7 @@ def bootstrap(root, packages):
 
 def install_wheels(root, *requirements):
     run(
-        sys.executable, "-m", "pip", "install", "--target", root / SITE_PACKAGES, "--python-version=3.11",
+        *PIP_FOR_IMAGES, "install", "--target", root / SITE_PACKAGES,
         f"--platform=manylinux2014_{platform.machine()}", "--only-binary=:all:", *requirements,
     )  # fmt: skip
 

@@ -4,12 +4,11 @@ import os
 import platform
 import re
 import shutil
-import sys
 from dataclasses import dataclass
 from pathlib import Path
 
 from tests.support import build_cache
-from tests.support.hosts.image_layers import SITE_PACKAGES, image_layers, run
+from tests.support.hosts.image_layers import PIP_FOR_IMAGES, SITE_PACKAGES, image_layers, run
 from tests.support.hosts.postgres_image import GOSU
 
 CONDA_PREFIX = "/opt/conda"
@@ -101,8 +100,8 @@ class Layer:
     def add_python_packages(self, *requirements):
         """Install wheels for the base image's Python, and their commands."""
         platforms = [f"--platform=manylinux{tag}_{platform.machine()}" for tag in ("2014", "_2_28", "_2_34")]
-        options = ["--target", self.path(SITE_PACKAGES), "--python-version=3.11", "--only-binary=:all:", *platforms]
-        run(sys.executable, "-m", "pip", "install", *options, *requirements)
+        options = ["--target", self.path(SITE_PACKAGES), "--only-binary=:all:", *platforms]
+        run(*PIP_FOR_IMAGES, "install", *options, *requirements)
 
         commands = self.path(SITE_PACKAGES) / "bin"
         for script in commands.iterdir():

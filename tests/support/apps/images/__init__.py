@@ -3,11 +3,11 @@
 import fcntl
 import hashlib
 import shutil
-import sys
 from pathlib import Path
 
 from tests.support.hosts.image_layers import (
     ISOLATED,
+    PIP_FOR_IMAGES,
     SITE_PACKAGES,
     UNUSED,
     bootstrap,
@@ -97,7 +97,7 @@ def _build_lamp(root, layer):
 
 def _build_isso(root, layer):
     install_wheels(root, *ISSO_WHEELS)
-    run(sys.executable, "-m", "pip", "install", "--target", root / SITE_PACKAGES, "--no-deps", ISSO)
+    run(*PIP_FOR_IMAGES, "install", "--target", root / SITE_PACKAGES, "--no-deps", ISSO)
     pack(root, [SITE_PACKAGES, "usr/bin/sqlite3"], (), layer)
 
 
