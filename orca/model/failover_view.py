@@ -8,7 +8,7 @@ import msgspec
 from orca.model.failover import DEFAULT_SNAPSHOT_EVERY_S, HoldDelay
 from orca.model.ids import NodeId, ProjectName, ServiceId
 from orca.model.open_enum import OpenEnum
-from orca.model.protection import Protection
+from orca.model.protection import GapKind, Protection
 from orca.model.units import WallMs
 from orca.model.wording import Condition, Remark
 
@@ -191,7 +191,8 @@ class FailoverView(_View, frozen=True, kw_only=True):
     def losses_of_a_move(self) -> tuple[str, ...]:
         """What even a planned move of its replicas would lose."""
         gaps = () if self.protection is None else self.protection.gaps
-        return tuple(f"{self.project}: {gap.text}" for gap in gaps if gap.affects_moves)
+        left_behind = (gap for gap in gaps if gap.kind is GapKind.STRAY_DATA and not gap.is_kept_in_moves)
+        return tuple(f"{self.project}: {gap.text}" for gap in left_behind)
 
 
 def failing_over(views: Iterable[FailoverView]) -> tuple[FailoverView, ...]:

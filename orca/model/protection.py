@@ -66,13 +66,13 @@ _LABELS: Final = {ProtectionLevel.PROTECTED: "protected", ProtectionLevel.PARTIA
 class ProtectionGap(msgspec.Struct, frozen=True, kw_only=True):
     """One exception, and the change that removes it. `fix` is empty if the `problem` already says what to do.
 
-    It `affects_moves` if even a switchover or a drain leaves data behind.
+    Data outside the volumes that `is_kept_in_moves` outlasts a switchover and a drain.
     """
 
     kind: GapKind
     problem: str
     fix: str = ""
-    affects_moves: bool = False
+    is_kept_in_moves: bool = False
 
     @property
     def text(self) -> str:

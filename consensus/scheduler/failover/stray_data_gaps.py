@@ -38,5 +38,5 @@ def stray_data_gaps(state: ClusterState, statuses: Statuses, specs: Iterable[Ser
             problem=problem,
             fix="save them with `orca cp`, and then have the app keep them in a volume. If it can do without them, "
             "list the directory in `failover.disposable`",
-            affects_moves=is_immovable or not keeps_files(state, spec),
+            is_kept_in_moves=keeps_files(state, spec) and not is_immovable,
         )

@@ -45,7 +45,7 @@ class FileKeeper:
         self._search = search
         self._parcels = Parcels(context.data_path)
         self.offers = Offers(context, lambda: cluster.replica.state, docker, search, self._parcels, changed)
-        self.transfer = Transfer(cluster.mesh, self.offers, self._parcels)
+        self.transfer = Transfer(cluster.mesh, lambda: cluster.replica.state, self.offers, self._parcels)
         self._inheritance = Inheritance(
             context, lambda: cluster.replica.state, docker, self._parcels, self.offers, self.transfer
         )

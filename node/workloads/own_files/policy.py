@@ -1,6 +1,7 @@
 """Decide where a replica looks for its predecessor's files, and what becomes of those that are left. Never blocks."""
 
 import enum
+import re
 from collections.abc import Mapping
 from typing import Final, Self
 
@@ -37,6 +38,10 @@ class Parcel(msgspec.Struct, frozen=True, kw_only=True):
     is_movable: bool = True
     is_live: bool = False
     is_taken: bool = False
+
+    def __post_init__(self) -> None:
+        if not re.fullmatch(r"[\w-]+", self.replica.id):  # it comes from another node, and names a directory
+            raise ValueError("the replica's ID is invalid")
 
     @classmethod
     def of(cls, replica: Allocation, survey: Survey, now_ms: WallMs, *, is_live: bool = False) -> Self:
@@ -89,6 +94,21 @@ def nodes_to_ask(
         # If its host was shut down, it has sent the files ahead, without knowing where they would be needed.
         nodes.update(node for node, facts in alive.items() if runs_containers(facts))
     return sorted(node for node in nodes - lost if node in alive and node != successor.node)
+
+
+def may_read(state: ClusterState, node: NodeId, replica: Allocation) -> bool:
+    """Return whether `node` runs a successor of `replica`. The files may have secrets that no other worker gets."""
+    record = state.services.get(replica.service)
+    successors = (one for one in state.allocations_of(replica.service) if one.node == node)
+    return record is not None and any(is_same_container(record.spec, replica, one) for one in successors)
+
+
+def may_supply(state: ClusterState, node: NodeId, replica: Allocation) -> bool:
+    """Return whether `node` has run the container of `replica`, and so may say what its successor starts with."""
+    record = state.services.get(replica.service)
+    if record is None or replica.node != node:
+        return False
+    return node in former_nodes(record, replica.template) or may_read(state, node, replica)
 
 
 def runs_containers(facts: NodeFacts) -> bool:

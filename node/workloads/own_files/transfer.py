@@ -1,11 +1,12 @@
 """Ask other nodes for a container's files, and fetch them: the client and the server of `Purpose.OWN_FILES`."""
 
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing
 from typing import Final
 
 import msgspec
 
+from consensus.state.cluster import ClusterState
 from node.mesh.chunk_stream import ChunkStream
 from node.mesh.driver import Mesh
 from node.mesh.length_prefixed_stream import FrameStream
@@ -14,10 +15,10 @@ from node.mesh.rpc import exchange
 from node.mesh.stream_purpose import Purpose
 from node.workloads.own_files.offers import Offer, Offers
 from node.workloads.own_files.parcels import Parcels
-from node.workloads.own_files.policy import Parcel
-from orca.errors import NotAvailableError
+from node.workloads.own_files.policy import Parcel, may_read, may_supply
+from orca.errors import ForbiddenError, NotAvailableError
 from orca.model.allocation import Allocation
-from orca.model.ids import NodeId
+from orca.model.ids import AllocationId, NodeId
 
 _SILENCE_S: Final = 30.0
 _DONE: Final = b"done"
@@ -48,8 +49,11 @@ _read_offer: Final = reader(msgspec.msgpack.Decoder(Offer), "offer of files")
 class Transfer:
     """Methods raise OrcaError."""
 
-    def __init__(self, mesh: Mesh, offers: Offers, parcels: Parcels) -> None:
+    def __init__(self, mesh: Mesh, state: Callable[[], ClusterState], offers: Offers, parcels: Parcels) -> None:
         self._mesh = mesh
+        self._state = state
+        self._invited: set[tuple[NodeId, AllocationId]] = set()
+        """The nodes that this one has asked to fetch a replica's parcel."""
         self._offers = offers
         self._parcels = parcels
 
@@ -60,6 +64,7 @@ class Transfer:
 
     async def send_ahead(self, node: NodeId, parcel: Parcel, timeout_s: float) -> None:
         """Have another node fetch a parcel from this one."""
+        self._invited.add((node, parcel.replica.id))
         await exchange(self._mesh, node, Purpose.OWN_FILES, msgspec.msgpack.encode(_Collect(parcel)), timeout_s)
 
     async def fetch(self, node: NodeId, parcel: Parcel) -> None:
@@ -98,13 +103,23 @@ class Transfer:
         """Serve one request. This is the mesh handler."""
         stream = ChunkStream(frames, peer, _SILENCE_S)
         match _read_request(await stream.receive(), peer):
-            case _Ask(successor):
+            case _Ask(successor) if self._state().allocations.get(successor.id, successor).node == peer:
                 await stream.send(msgspec.msgpack.encode(await self._offers.offer(successor)))
-            case _Collect(parcel):
+            case _Collect(parcel) if may_supply(self._state(), peer, parcel.replica):
                 await self.fetch(peer, parcel)
                 await stream.send(_DONE)
-            case _Fetch(parcel):
+            case _Fetch(parcel) if self._may_fetch(peer, parcel.replica):
                 await self._upload(parcel, stream)
+            case _:
+                raise ForbiddenError(f"{peer} does not run that service")
+
+    def _may_fetch(self, peer: NodeId, replica: Allocation) -> bool:
+        """Judge by this node's own description of the replica, because only the ID selects the files."""
+        if (peer, replica.id) in self._invited:
+            return True
+        stored = self._parcels.get(replica.id)
+        known = self._state().allocations.get(replica.id) if stored is None else stored.replica
+        return known is not None and may_read(self._state(), peer, known)
 
     async def _upload(self, parcel: Parcel, stream: ChunkStream) -> None:
         try:

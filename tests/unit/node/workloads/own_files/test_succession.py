@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from consensus.state.commands import RestartService
 from consensus.state.succession import restarted_template
-from node.workloads.own_files.policy import TAKEN_KEPT_MS, Fate, Parcel, fate_of, nodes_to_ask
+from node.workloads.own_files.policy import TAKEN_KEPT_MS, Fate, Parcel, fate_of, may_read, may_supply, nodes_to_ask
 from orca.model.allocation import DesiredStatus, Phase
 from orca.model.core_api_view import RolloutState
 from tests.support.consensus.desired_state import make_spec
@@ -131,6 +131,18 @@ def test_parcel_waits_for_a_successor_and_is_set_aside_if_that_lacks_its_data(fa
     world.start(WEB)
     world.settle()
     assert fate(world, parcel) is expected
+
+
+def test_only_the_nodes_of_a_container_may_read_or_supply_its_files():
+    world = running()
+    (replica,) = world.copies()
+    (stranger,) = (node.id for node in world.nodes if node.id != replica.node)
+    for rule in (may_read, may_supply):
+        assert rule(world.state, replica.node, replica)
+        assert not rule(world.state, stranger, replace(replica, node=stranger))
+
+    with pytest.raises(ValueError, match="ID is invalid"):
+        Parcel(replica=replace(replica, id="../store"), left_at_ms=0, has_data=True)
 
 
 def test_deploy_that_changes_the_container_ends_its_files_as_in_compose():
