@@ -15,7 +15,7 @@ outlive the node's process and are listed again after a restart; Wasm instances 
 import enum
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager
-from typing import Protocol, runtime_checkable
+from typing import Final, Protocol, runtime_checkable
 
 import msgspec
 import trio
@@ -26,6 +26,9 @@ from orca.model.node import RuntimeState
 from orca.model.secrets import fill_environment
 from orca.model.spec import RuntimeKind, ServiceSpec, WasmModule
 from orca.model.units import WallMs
+
+DISPLACED: Final = "the service whose namespace it shares was restarted"
+"""The `detail` of an exit that is no fault of the workload."""
 
 
 class Workload(msgspec.Struct, frozen=True, kw_only=True):

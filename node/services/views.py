@@ -91,6 +91,7 @@ def allocation_view(
         endpoints=status.endpoints,
         progress=status.progress,
         health=status.health,
+        is_displaced=status.is_displaced,
         has_immovable_files=status.has_immovable_files,
         fence=fence,
     )

@@ -335,7 +335,8 @@ def _evaluate_completed(goal: Goal, view: ServiceView) -> ServiceProgress:
         bad = [replica for replica in bad if replica.silent_ms is None and replica.phase is not Phase.PENDING]
     if view.is_job or not bad:
         return ServiceProgress(goal=goal, view=view, is_done=True, message=view.rollout.message)
-    dead = next((replica for replica in bad if replica.phase in (Phase.BACKOFF, Phase.FAILED)), None)
+    waiting = [replica for replica in bad if replica.phase is Phase.BACKOFF and not replica.is_displaced]
+    dead = next((replica for replica in bad if replica in waiting or replica.phase is Phase.FAILED), None)
     if dead is not None:
         message = f"became ready, but does not stay up: {dead.reason or dead.phase.value}"
         return ServiceProgress(goal=goal, view=view, failure=_failure(goal, view, message), message=message)

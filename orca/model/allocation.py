@@ -94,6 +94,7 @@ class AllocationStatus(msgspec.Struct, frozen=True, kw_only=True):
     `has_failed_to_start` means that the runtime has refused or timed out its last start, before the app's code ran.
     `stray_directories` have data, although they are outside the volumes. They are set only if the service fails over.
     `is_suspended` means that an update has stopped its instance, and will start that very instance again.
+    `is_displaced` means that it waits to start again, because the service whose namespace it shares was restarted.
     `has_immovable_files` means that its data outside the volumes would not reach a successor on another node.
     `yields_to` is a successor that waits for that data, and so for this replica to stop.
     """
@@ -124,5 +125,6 @@ class AllocationStatus(msgspec.Struct, frozen=True, kw_only=True):
     has_failed_to_start: bool = False
     stray_directories: tuple[str, ...] = ()
     is_suspended: bool = False
+    is_displaced: bool = False
     has_immovable_files: bool = False
     yields_to: AllocationId | None = None

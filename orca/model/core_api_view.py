@@ -71,6 +71,7 @@ class AllocationView(_View, frozen=True):
 
     If its node is unreachable, `silent_ms` is the age of the last report. `fence` is a singleton's fencing token.
     `is_unknown` means that its node cannot observe it, because the runtime is unavailable.
+    `is_displaced` means that it waits to start again, because the service whose namespace it shares was restarted.
     `has_immovable_files` means that its data outside its volumes would not reach a successor on another node.
     """
 
@@ -97,6 +98,7 @@ class AllocationView(_View, frozen=True):
     fence: LeaseEpoch | None = None
     health: Health | None = None
     is_unknown: bool = False
+    is_displaced: bool = False
     has_immovable_files: bool = False
 
 

@@ -71,6 +71,7 @@ from node.runtime.docker.volume.paths import DockerVolumePaths
 from node.runtime.docker.volume.volumes import EngineName, Volumes
 from node.runtime.image_identity import LocalImage
 from node.runtime.interface import (
+    DISPLACED,
     ExecRequest,
     ExecSession,
     Instance,
@@ -334,7 +335,7 @@ class DockerRuntime:
                 is_oom_killed = await self._is_oom_killed(record, event.exit_code)
                 code, detail = event.exit_code, OUT_OF_MEMORY if is_oom_killed else ""
                 if record.is_displaced:
-                    code, detail = code or shared_namespaces.DISPLACED_EXIT_CODE, shared_namespaces.DISPLACED
+                    code, detail = code or shared_namespaces.DISPLACED_EXIT_CODE, DISPLACED
                 publish(
                     InstanceExited(
                         allocation=record.allocation, exit_code=code, is_oom_killed=is_oom_killed, detail=detail

@@ -4,7 +4,7 @@ from typing import Final, assert_never
 
 import msgspec
 
-from node.runtime.interface import InstanceExited, InstanceState
+from node.runtime.interface import DISPLACED, InstanceExited, InstanceState
 from node.workloads.reconciler.events_and_effects import Action
 from node.workloads.reconciler.exit_policy import ExitAction, depends_on_cause, describe_exit, exit_action
 from node.workloads.reconciler.replica_state import AllocationState
@@ -66,7 +66,7 @@ class FailureHandler:
             exited.exit_code,
             is_out_of_memory=is_oom,
         )
-        self._table.report(replica, is_ready=False, exit_code=exited.exit_code)
+        self._table.report(replica, is_ready=False, exit_code=exited.exit_code, is_displaced=exited.detail == DISPLACED)
         match exit_action(restart, exited.exit_code, replica.deaths, is_interrupted=bool(is_interrupted)):
             case ExitAction.COMPLETE:
                 self._table.report(

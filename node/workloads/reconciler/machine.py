@@ -52,6 +52,8 @@ from orca.model.spec import RestartPolicy, RuntimeKind, ServiceSpec
 from orca.model.units import Instant, WallMs
 
 LIST_RETRY_S = 1.0
+_DISPLACED_TRIES_MAX = 6
+"""A displaced replica that still cannot start after about a minute is failing like any other."""
 
 
 class Reconciler:
@@ -493,6 +495,8 @@ class Reconciler:
                 return
             replica.deaths += 1
             self._table.report(replica, has_failed_to_start=event.is_runtime_fault)
+            if replica.deaths > _DISPLACED_TRIES_MAX:
+                self._table.report(replica, is_displaced=False)
             first_s = self._config.backoff_first_s
             self._failures.back_off(replica, event.error, EventKind.ALLOCATION_START_FAILED, at_least_s=first_s)
         elif event.action is Action.DRAIN:
@@ -508,7 +512,7 @@ class Reconciler:
         replica.launched_at = self._table.now
         replica.is_drained = replica.is_exit_unexplained = False
         mark_running(replica, is_new_run=event.action is Action.LAUNCH)
-        self._table.report(replica, has_failed_to_start=False)
+        self._table.report(replica, has_failed_to_start=False, is_displaced=False)
         if replica.early_exit or event.has_ended:
             # The exit may belong to this run or the previous one. Send no traffic until a listing confirms.
             replica.is_unsure = True

@@ -14,7 +14,6 @@ from orca.errors import RuntimeFailedError
 from orca.model.connectivity import joined_namespaces
 from orca.model.ids import service_id
 
-DISPLACED: Final = "the service whose namespace it shares was restarted"
 DISPLACED_EXIT_CODE: Final = 143
 """Reported instead of 0, which would count as the completion of a job."""
 _FIELDS: Final = {"network": "NetworkMode", "pid": "PidMode", "ipc": "IpcMode"}
