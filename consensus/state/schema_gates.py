@@ -59,4 +59,5 @@ class SchemaGate:
     WEBHOOK_EXPIRY: Final = 8  # a webhook ends when its token expires
     OWN_FILES: Final = 8  # a service records where its replicas have left their files, and every node hands them over
     TABLE_CHECKSUMS: Final = 8  # the findings of an update tell whether two tables have the same rows
+    FIREWALLED_PORTS: Final = 8  # the hosts' firewalls apply to the ports that are published from now on
     PATCHES: Final = 8  # standbys apply patches, and every leader counts them in an election

@@ -66,10 +66,12 @@ class DataSettings(Record, frozen=True, kw_only=True):
 
     Like the volumes and their backups, this outlasts the service. `hostnames` are those of its replicas, by slot.
     `has_append_only_file` is copied from the spec when the service is removed.
+    `open_ports` has schema 8, and ends with the service: see `open_ports`.
     """
 
     hostnames: tuple[str, ...] = ()
     has_append_only_file: bool = False
+    open_ports: tuple[int, ...] = ()
 
 
 def volume_ids(spec: ServiceSpec) -> tuple[str, ...]:

@@ -13,7 +13,7 @@ from node.app_data.replication.confirmation import Confirmations
 from node.app_data.replication.permits.exact_check import ExactCheck
 from node.app_data.replication.permits.grants import Grants
 from node.app_data.replication.waits.collector import WaitCollector
-from node.app_data.space_usage import largest_volumes
+from node.app_data.space_usage import largest_volumes, volume_sizes
 from node.app_data.volumes.transfer.context import TransferContext
 from node.app_data.volumes.transfer.ownership_check import OwnershipCheck
 from node.cluster.setup import ClusterServices
@@ -22,7 +22,7 @@ from node.feature import Feature, NodeContext
 from node.mesh.stream_purpose import Purpose
 from orca.errors import NotAvailableError
 from orca.model.event import VolumeSize
-from orca.model.failover import WriteHold
+from orca.model.failover import SnapshotId, WriteHold
 from orca.model.ids import ProjectName
 
 
@@ -94,10 +94,16 @@ class Failover:
     async def present_snapshot(self, group: str) -> Path:
         """Return the directory of a snapshot with the present data of a group that this node owns."""
         reply = await self.driver.query_history(FindSnapshot(group=group))
-        store = self._shared.stores.get(group)
-        if store is None or reply.found is None:
+        if reply.found is None:
             raise NotAvailableError("no snapshot could be taken; see `orca status`")
-        return store.path_of(reply.found.snapshot)
+        return self.snapshot_path(group, reply.found.snapshot)
+
+    def snapshot_path(self, group: str, snapshot: SnapshotId) -> Path:
+        """Return the directory of a snapshot of a group that this node is a member of."""
+        store = self._shared.stores.get(group)
+        if store is None:
+            raise NotAvailableError("this node no longer has the project's snapshots; see `orca status`")
+        return store.path_of(snapshot)
 
     def live_data(self, project: ProjectName) -> Path:
         """Return the directory with the volumes of a project that this node owns."""
@@ -110,6 +116,10 @@ class Failover:
     async def largest_volumes(self, only_pooled: bool) -> tuple[str, VolumeSize | None]:
         """Describe the volumes that take the most space on this node, or only in its pool."""
         return await largest_volumes(self._shared, only_pooled=only_pooled)
+
+    async def volume_sizes(self, within_s: float) -> dict[str, int | None]:
+        """Return the sizes of this node's volumes and standby copies, as far as they can be measured in time."""
+        return await volume_sizes(self._shared, within_s)
 
     def feature(self) -> Feature:
         """Return the mesh handlers and the tasks."""

@@ -5,7 +5,11 @@ from typing import Final
 
 import trio
 
+from node.api.routing import routes_of
 from node.app_data.backup_setup import Backups
+from node.app_data.earlier_files.backups import BackupFiles
+from node.app_data.earlier_files.snapshots import SnapshotFiles
+from node.app_data.endpoints.earlier_files import EarlierFileEndpoints
 from node.app_data.failover_setup import Failover
 from node.app_data.restores.events import RestoreEvents
 from node.app_data.restores.repository_driver import RepositoryDriver
@@ -35,10 +39,20 @@ class Restores:
             confirm=failover.confirm,
             changed=self._changed,
         )
+        self._earlier_files = EarlierFileEndpoints(
+            node=node.identity.node,
+            state=lambda: cluster.replica.state,
+            snapshots=SnapshotFiles(failover.driver.query_history, failover.snapshot_path),
+            backups=BackupFiles(backups.runner.shared_session),
+            repository_reader=backups.sources.reader,
+        )
 
     def feature(self) -> Feature:
-        """Return the tasks."""
-        return Feature(tasks={"project restores": self._driver.run, "restore events": self._record_events})
+        """Return the routes and the tasks."""
+        return Feature(
+            routes=routes_of(self._earlier_files),
+            tasks={"project restores": self._driver.run, "restore events": self._record_events},
+        )
 
     async def _record_events(self) -> None:
         events, replica = RestoreEvents(self._node.events.retained), self._replica

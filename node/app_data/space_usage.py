@@ -1,4 +1,4 @@
-"""Name the volumes that take the most space on this node, for the alerts about its disk and its pool."""
+"""Measure the volumes on this node, and name the largest for the alerts about its disk and its pool."""
 
 from collections.abc import Mapping
 from typing import Final
@@ -19,9 +19,14 @@ NAMED_MAX: Final = 3
 
 async def largest_volumes(shared: PoolContext, *, only_pooled: bool) -> tuple[str, VolumeSize | None]:
     """Measure this node's volumes and its standby copies, and describe the largest. This takes a limited time."""
+    return describe_largest(shared.transfers.state, await volume_sizes(shared, SIZES_S, only_pooled=only_pooled))
+
+
+async def volume_sizes(shared: PoolContext, within_s: float, *, only_pooled: bool = False) -> dict[str, int | None]:
+    """Return the sizes of this node's volumes and standby copies. Each kind gets `within_s` to be measured."""
     sizes: dict[str, int | None] = {}
     if not only_pooled:
-        found = await list_local_volumes(shared.transfers, InventoryRequest())
+        found = await list_local_volumes(shared.transfers, InventoryRequest(), within_s)
         sizes = {name: volume.size_bytes for name, volume in found.items()}
 
     pooled = {}
@@ -32,10 +37,10 @@ async def largest_volumes(shared: PoolContext, *, only_pooled: bool) -> tuple[st
             if not record.has_live or sizes.get(volume.id) is None:
                 pooled[volume.id] = directory / entry_name(volume)
     sizes |= dict.fromkeys(pooled)
-    with trio.move_on_after(SIZES_S):
+    with trio.move_on_after(within_s):
         for name, path in pooled.items():
             sizes[name] = await disk_usage(path)
-    return describe_largest(shared.transfers.state, sizes)
+    return sizes
 
 
 def describe_largest(state: ClusterState, sizes: Mapping[str, int | None]) -> tuple[str, VolumeSize | None]:

@@ -1,18 +1,17 @@
 """Describe the host ports that are open to everyone. Never blocks."""
 
 from collections.abc import Iterator
-from ipaddress import ip_address
 from typing import Final
 
 from consensus.state.cluster import ClusterState, ServiceRecord
+from consensus.state.open_ports import firewalled_ports
 from node.core.listen_addresses import join_host_port
-from orca.model.allowed_hosts import canonical_address
 from orca.model.doctor import Finding
 from orca.model.event import Severity
 from orca.model.ids import display_name
 from orca.model.plan_view import PublicPort
-from orca.model.published_ports import WEB_PORTS, describe_ports, is_on_every_address, public_relays_of
-from orca.model.spec import Protocol, RuntimeKind, ServiceSpec
+from orca.model.published_ports import WEB_PORTS, describe_ports, forwarded_ports, is_on_every_address, public_relays_of
+from orca.model.spec import Protocol, ServiceSpec
 
 _PORTS_SHOWN: Final = 10
 _NOT_HTTP: Final = frozenset(
@@ -20,13 +19,13 @@ _NOT_HTTP: Final = frozenset(
 )
 
 
-def public_ports(spec: ServiceSpec) -> tuple[PublicPort, ...]:
-    """Return the ports that Docker forwards past the host's firewall. The daemon itself listens for a Wasm service."""
+def public_ports(state: ClusterState, spec: ServiceSpec) -> tuple[PublicPort, ...]:
+    """Return the ports that Docker forwards past the host's firewall."""
+    firewalled = firewalled_ports(state, spec)
     return tuple(
         PublicPort(host_ip=one.host_ip.strip("[]"), host_port=one.host_port, port=one.port, protocol=one.protocol)
-        for one in (spec.ports if spec.runtime is RuntimeKind.DOCKER else ())
-        if one.host_port is not None and not canonical_address(ip_address(one.host_ip.strip("[]"))).is_loopback
-        if not spec.is_relayed(one)
+        for one in forwarded_ports(spec)
+        if one.host_port is not None and one not in firewalled
     )
 
 
@@ -41,7 +40,7 @@ def unrouted_port(spec: ServiceSpec) -> int | None:
 def public_port_findings(state: ClusterState) -> Iterator[Finding]:
     """Yield a finding for each service with public ports, including those of replicas that are yet to be replaced."""
     for _, record in sorted(state.services.items()):
-        ports = (one for spec in _live_specs(state, record) for one in public_ports(spec))
+        ports = (one for spec in _live_specs(state, record) for one in public_ports(state, spec))
         names = list(
             dict.fromkeys(f"{join_host_port(one.host_ip, one.host_port)}/{one.protocol.value}" for one in ports)
         )
@@ -51,9 +50,17 @@ def public_port_findings(state: ClusterState) -> Iterator[Finding]:
                 severity=Severity.WARNING,
                 subject=display_name(record.id),
                 message=f"publishes {', '.join(names[:_PORTS_SHOWN])}{more} to everyone who can reach its node: "
-                "Docker forwards published ports past the host's firewall (ufw, INPUT rules)",
-                mend='if that is not intended, publish on loopback ("127.0.0.1:HOST:CONTAINER"), remove the host port, '
-                "or use `ingress.tcp` or `ingress.udp`, which the firewall covers",
+                "it was adopted or published before 0.7.0, so Docker forwards it past the host's firewall",
+                mend="if that is not intended, deploy once without the host port. When you publish it again, the "
+                "firewall applies",
+            )
+        firewalled = [port.host_port for port in firewalled_ports(state, record.spec) if port.host_port]
+        if firewalled and not record.is_stopped:
+            yield Finding(
+                severity=Severity.INFO,
+                subject=display_name(record.id),
+                message=f"publishes {describe_ports(firewalled)} to everyone whom its node's firewall lets in",
+                mend="if that is not intended, restrict it in the firewall, or remove the host port",
             )
         relayed = [relay.listen for relay in public_relays_of(record.spec)]
         if relayed and not record.is_stopped:

@@ -18,6 +18,7 @@ import trio
 from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
+from consensus.state.open_ports import firewalled_ports
 from consensus.state.shut_services import services_with_ports
 from consensus.state.witnesses import witnesses
 from node.core.callback_hooks import Hook
@@ -34,6 +35,7 @@ from node.network.firewall.port_decisions import (
     ServedPort,
     decide_ports,
     loopback_decisions,
+    review_forwarded_ports,
     review_new_ports,
     served_ports,
 )
@@ -44,7 +46,7 @@ from orca.model.doctor import NetworkLimit
 from orca.model.ids import NodeId, ServiceId, display_name
 from orca.model.ingress import RelayedPort
 from orca.model.node import ClosedPort
-from orca.model.published_ports import WEB_PORTS
+from orca.model.published_ports import WEB_PORTS, forwarded_ports
 from orca.model.spec import ServiceSpec
 
 _log = structlog.get_logger("orca.network")
@@ -145,7 +147,30 @@ class PortRestrictions:
             ports = [port for port in added if port.version == version]
             for node, found in (await self._review(ports, version)).items():
                 closed.setdefault(node, []).extend(found)
+        for version in (4, 6):
+            for node, found in (await self._review_forwarded(specs, version)).items():
+                closed.setdefault(node, []).extend(found)
         return closed
+
+    async def _review_forwarded(self, specs: Sequence[ServiceSpec], version: int) -> dict[NodeId, list[ClosedPort]]:
+        """Find what to tell the user. Each node applies its firewall to these ports, whatever is found here."""
+        state = self._state()
+        ports = []
+        for spec in specs:
+            present = forwarded_ports(state.services[spec.id].spec) if spec.id in state.services else ()
+            added = (port for port in firewalled_ports(state, spec) if port not in present)
+            ports += [port for port in added if (":" in port.host_ip) == (version == 6)]
+        if not ports:
+            return {}
+
+        servers = [node for node, facts in self._observed.nodes.items() if not facts.is_witness]
+        request = _Request(self._known, version)
+        responses = await ask_all(servers, lambda node: self.rpc.call(node, request), EXCHANGE_S)
+        filters = {node: response.rules for node, response in responses.items() if response.rules is not None}
+        try:
+            return await trio.to_thread.run_sync(review_forwarded_ports, ports, filters, version)
+        except ValueError:
+            return {}
 
     async def admits_same_clients(self, port: RelayedPort) -> bool:
         """Return whether the ingress could take `port` over from Docker here, and neither lose nor gain a client."""

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final
 import trio
 from msgspec.structs import replace
 
+from consensus.state.open_ports import firewalled_ports
 from node.cluster.setup import ClusterServices
 from node.core.callback_hooks import Hook
 from node.core.egress import Egress
@@ -22,6 +23,7 @@ from node.network.dns.daemon_and_standby_lifecycle import DnsService
 from node.network.dns.snapshot_builder import SnapshotBuilder
 from node.network.engine_firewall import EngineFirewall
 from node.network.firewall.host_rules import read_filter
+from node.network.firewall_mirror import FirewallMirror
 from node.network.guest_access import GuestAccess
 from node.network.iptables.commands import Kernel
 from node.network.iptables_sync import Forwarding
@@ -42,7 +44,7 @@ from orca.model.container_engine import ContainerEngine
 from orca.model.doctor import NetworkLimit, TunnelReport
 from orca.model.event import EventKind, Severity
 from orca.model.ids import AllocationId, ProjectName, ServiceId, display_name
-from orca.model.spec import Protocol
+from orca.model.spec import PortSpec, Protocol
 
 if TYPE_CHECKING:
     from node.runtime.docker import DockerRuntime
@@ -65,6 +67,7 @@ _FIREWALL_FIX: Final = (
     "`systemctl restart docker` rewrites the rules, but restarts all its containers; `orca drain` moves them away first"
 )
 _IPTABLES_FIX: Final = "check that `iptables -t nat -S` works as root; the node keeps trying"
+_MIRROR_FIX: Final = "change the rule that this names, or serve the port with `ingress.tcp` or `ingress.udp`"
 _UNBOUND_FIX: Final = "install the package iptables, load the kernel module nf_tables, and restart the node"
 
 
@@ -103,6 +106,7 @@ class Network:
             lambda name, version: read_filter(name, version, self._subnets.cluster_range()),
         )
         self.port_restrictions.closed_changed.subscribe(lambda ports: cluster.local_node.update(closed_ports=ports))
+        self._mirror = FirewallMirror(str(context.data_path.absolute()), self._firewalled_ports, context.observed)
         self.remote = RemoteReplicas(cluster.mesh, self._local_endpoint, self._connect_as)
         self._forwarding: Forwarding | None = None
         self.addresses_changed = Hook[[]]()
@@ -126,6 +130,7 @@ class Network:
         """Return the mesh handlers and tasks."""
         docker_tasks: dict[str, Callable[[], Awaitable[None]]] = {
             "Docker's firewall rules": self._engine_firewall.run,
+            "firewall of published ports": self._mirror.run,
             "routing rules": partial(self._client_addresses.keep_rules, lambda: True),
             "unheld packets": self._report_unheld_packets,
         }
@@ -143,6 +148,7 @@ class Network:
         if self._kernel is not None and not self._kernel.unsupported_reason():
             await self._kernel.uninstall()
             await self._client_addresses.uninstall()
+            await self._mirror.uninstall()
 
     def address_of(self, allocation: AllocationId) -> str:
         """Return the cluster address of a running container on this node; empty if it has none."""
@@ -179,7 +185,8 @@ class Network:
             await self._forwarding.prepare_start(project)
 
     async def prepare_run(self) -> None:
-        """Return once the output of a container that starts now is held, if it must be. Raises OrcaError."""
+        """Return once the output of a container that starts now is held, and its ports are filtered. Raises OrcaError."""
+        await self._mirror.prepare_run()
         if self.packet_hold is not None:
             await self.packet_hold.prepare_run()
 
@@ -222,7 +229,17 @@ class Network:
             faults.append(NetworkLimit(problem=f"{effect}: {problem}", fix=_FIREWALL_FIX))
         if self._forwarding is not None and (failure := self._forwarding.failure):
             faults.append(NetworkLimit(problem=f"Orca cannot write its firewall rules: {failure}", fix=_IPTABLES_FIX))
+        if failure := self._mirror.failure:
+            problem = f"its published ports are closed, because Orca cannot apply its firewall to them: {failure}"
+            faults.append(NetworkLimit(problem=problem, fix=_MIRROR_FIX))
         return faults
+
+    def _firewalled_ports(self) -> list[PortSpec]:
+        """Return those of the replicas that are assigned to this node, including the ones that are being replaced."""
+        state = self._cluster.replica.state
+        specs = map(state.spec_of, state.allocation_table.of_node(self._context.identity.node).values())
+        ports = {port for spec in specs for port in firewalled_ports(state, spec)}
+        return sorted(ports, key=lambda port: (port.host_port, port.protocol.value, port.host_ip, port.port))
 
     async def _report_unheld_packets(self) -> None:
         """Keep this node's facts up to date, from which every node derives the protection of a project."""

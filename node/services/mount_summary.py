@@ -42,7 +42,7 @@ def with_mounts(state: ClusterState, plan: ServicePlan, spec: ServiceSpec) -> Se
         plan,
         mounts=tuple(mounts),
         stops_first=effective_order(spec) is UpdateOrder.STOP_FIRST,
-        public_ports=public_ports(spec),
+        public_ports=public_ports(state, spec),
         unrouted_port=unrouted_port(spec),
     )
 

@@ -21,8 +21,8 @@ from orca.model.published_ports import (
     public_relays_of,
     wants_relay,
 )
-from orca.model.redis_server import DATA_DIRECTORY, can_get_append_only_file, official_program
 from orca.model.spec import RuntimeKind, ServiceSpec
+from orca.model.write_settings import write_setting_of
 
 
 def with_relayed_ports(
@@ -73,11 +73,12 @@ def _relays_on_loopback(state: ClusterState, spec: ServiceSpec, number: int, *, 
 
 
 def with_append_only_setting(state: ClusterState, spec: ServiceSpec, source: ProjectName | None) -> ServiceSpec:
-    """Give a Redis that fails over an append-only file. `source` is the project of which this is a new preview.
+    """Give a server that fails over its write setting. `source` is the project of which this is a new preview.
 
-    The server keeps the file without failover, after `orca down` and in a preview. Its dump may lack the latest writes.
+    It keeps the setting without failover, after `orca down` and in a preview: Redis's dump may be outdated.
     """
-    if not official_program(spec):
+    setting = write_setting_of(spec)
+    if setting is None or state.schema < setting.schema:
         return spec
     projects = (spec.project,) if source is None else (spec.project, source)
     has_file = any(_has_append_only_file(state, service_id(project, spec.name)) for project in projects)
@@ -86,8 +87,8 @@ def with_append_only_setting(state: ClusterState, spec: ServiceSpec, source: Pro
     # writes. If the image turns out to have none, the setting stays, so that the next deploy keeps the container.
     pin = pin_of(spec)
     if pin.origin is None or has_file:
-        pin = replace(pin, volumes=pin.volumes or (DATA_DIRECTORY,))
-    if not can_get_append_only_file(with_pin(spec, pin)):
+        pin = replace(pin, volumes=pin.volumes or (setting.data_directory,))
+    if not setting.can_apply(with_pin(spec, pin)):
         return spec
     return replace(spec, has_append_only_file=spec.fails_over or has_file)
 
@@ -130,10 +131,11 @@ def adaptation_notes(state: ClusterState, specs: Sequence[ServiceSpec]) -> Itera
         published = {port.host_port for port in spec.ports}
         if returned := relayed_before.intersection(published).difference(spec.relayed_ports):
             ports = describe_ports(returned)
-            yield f"{name} is reached at {ports} only on its own node, whatever that host's firewall says"
+            yield f"{name} is reached at {ports} only on its own node"
 
-        if spec.has_append_only_file and not before.has_append_only_file:
+        setting = write_setting_of(spec)
+        if setting is not None and spec.has_append_only_file and not before.has_append_only_file:
             yield (
-                f"{name} writes each change to an append-only file before it replies, unless its configuration file "
-                "turns persistence off. It keeps the data that it has"
+                f"{name} {setting.effect}, unless its configuration file turns persistence off. It keeps the data that "
+                "it has"
             )

@@ -32,6 +32,8 @@ from node.proxy.server import ProxyServer
 from node.runtime.gpu.driver import GpuWatch, find_nvml
 from node.runtime.workload_files import WorkloadFiles, memory_places
 from node.workloads.cluster_logs_exec import ClusterReplicas
+from node.workloads.disk_survey import DiskSurvey
+from node.workloads.endpoints.disk import DiskEndpoints
 from node.workloads.endpoints.exec import ExecEndpoints
 from node.workloads.endpoints.files import FileEndpoints
 from node.workloads.endpoints.logs_stats import LogsStatsEndpoints
@@ -219,12 +221,21 @@ class Workloads:
         return self._replica_feature(), volumes, failover.feature()
 
     def _replica_feature(self) -> Feature:
-        cluster, runner = self._cluster, self._runner
+        cluster, runner, docker = self._cluster, self._runner, self._runtimes.docker
+        survey = DiskSurvey(
+            node=self._context.identity.node,
+            name=self._context.identity.name,
+            data_path=self._context.data_path,
+            state=lambda: cluster.replica.state,
+            failover=self.failover,
+            images=None if docker is None else docker.inventory,
+        )
         return Feature(
             routes=routes_of(
+                DiskEndpoints(survey),
                 LogsStatsEndpoints(self.replicas, cluster.reader, cluster.secrets.credentials.mask_text),
                 ExecEndpoints(self.replicas),
-                FileEndpoints(self.replicas, None if self._runtimes.docker is None else self._runtimes.docker.files),
+                FileEndpoints(self.replicas, None if docker is None else docker.files),
                 PortForwardEndpoints(self.replicas, self._connect),
                 self.registries,
                 ComposeProjectEndpoints(self._adoption),

@@ -10,9 +10,9 @@ from consensus.state.cluster import ClusterState
 from consensus.state.kept_hostnames import kept_hostname
 from node.app_data.backups.restore_locks import RestoreLocks
 from node.app_data.postgres.container import supervised
-from node.app_data.redis.container import with_append_only_file
 from node.app_data.volumes.mounts import Mounts
 from node.app_data.volumes.previous_writers import PreviousWriters
+from node.app_data.write_settings import with_start_script
 from node.cluster.replication.blob_sharing import BlobSharing
 from node.cluster.secrets import SecretValues
 from node.runtime.docker.image.inventory import ImageInventory
@@ -75,7 +75,7 @@ class WorkloadBuilder:
         )
 
     async def _supervised(self, spec: ServiceSpec) -> ServiceSpec:
-        """Return `spec` with Orca's script around its server, if it is a replicated Postgres or an adapted Redis."""
+        """Return `spec` with Orca's script around its server, if it is a replicated Postgres or has a write setting."""
         if self.images is None or (spec.postgres is None and not spec.has_append_only_file):
             return spec
         name, pin = image_of(spec), pin_of(spec)
@@ -90,7 +90,7 @@ class WorkloadBuilder:
         record = self.state().services.get(spec.id)
         if record is None:
             raise NotAvailableError("the service has been removed")
-        return with_append_only_file(spec, record, image)
+        return with_start_script(spec, record, image)
 
     async def clean_up(self, allocation: AllocationId) -> None:
         """Remove the secrets and files of a removed instance."""

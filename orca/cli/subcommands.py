@@ -37,7 +37,7 @@ _ROWS_BY_GROUP = {
         ("generate", "services.generate", "Generate a service file from a short description."),
         ("run", "replicas.run_one_off", "Run a one-off command in a new replica."),
         ("exec", "replicas.exec", "Run a command in a running replica."),
-        ("cp", "replicas.copy_files", "Copy files between this host and a replica."),
+        ("cp", "replicas.copy_files", "Copy files to or from a replica, or from a backup."),
         ("forward", "replicas.port_forward", "Forward a local port to a service."),
         ("scale", "services.lifecycle", "Set the number of replicas: orca scale web=3 api=2."),
         ("restart", "services.lifecycle", "Replace all replicas of a service, and keep their files."),
@@ -59,6 +59,7 @@ _ROWS_BY_GROUP = {
     ),
     "Data": (
         ("volume", "data.volumes", "List, move and remove volumes."),
+        ("disk", "data.disk", "Show what uses each node's disk, and how to free it."),
         ("backup", "data.backups", "Create, verify and restore encrypted backups."),
         ("restore", "data.restore", "Return a project or a volume to an earlier time."),
         ("switchover", "data.switchover", "Move a project or a replicated database to a standby."),
@@ -112,7 +113,7 @@ HOST_COMMANDS = frozenset(("init", "up", "join", "system", "demo", "context", "g
 READ_ONLY_COMMANDS = frozenset(
     (
         *("status", "ls", "ps", "inspect", "export", "why", "routes", "ask", "logs", "stats", "events", "history"),
-        *("audit", "doctor", "version"),
+        *("audit", "disk", "doctor", "version"),
     )
 )
 """Commands that are read-only with any arguments, and therefore safe to retry."""

@@ -19,6 +19,7 @@ from orca.client.call_group import (
 )
 from orca.client.compose_projects import ComposeProjectCalls
 from orca.client.credentials import NO_CREDENTIALS, Credentials
+from orca.client.earlier_files import EarlierFileCalls
 from orca.client.exec_channel_interface import ExecChannel
 from orca.client.liveness import watched
 from orca.client.node_discovery import NodeAddress
@@ -140,6 +141,7 @@ class NodeClient(NodeReads, CallGroup):
         self.about_registries = RegistryCalls(caller, new_request_id)
         self.about_backups = BackupCalls(address, caller, new_request_id)
         self.about_compose = ComposeProjectCalls(caller)
+        self.about_earlier_files = EarlierFileCalls(address, caller)
         self.about_files = ReplicaFileCalls(address, caller)
         self.about_sources = SourceCalls(caller, new_request_id)
         self.about_volumes = VolumeCalls(address, caller, new_request_id)

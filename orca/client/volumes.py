@@ -13,12 +13,14 @@ from orca.client.reads import target_of
 from orca.client.retrying_caller import Caller
 from orca.client.typed_streams import Guarded
 from orca.model.backup import VolumeRestored
-from orca.model.ids import ProjectName, RequestId
+from orca.model.disk_usage import DiskReply
+from orca.model.ids import NodeId, ProjectName, RequestId
 from orca.model.volume_view import VolumeChangeReply, VolumeRequest, VolumesReply
 
 VolumeAction = Literal["move", "move/cancel", "standby", "standby/remove", "promote"]
 PACKED: Final = "application/gzip"
 OMISSION_HEADER: Final = "orca-backup-omits"
+DISK_TIMEOUT_S: Final = 150.0
 TRANSFER_TIMEOUT_S: Final = 3600.0
 """Timeout before and between chunks. A pre-backup command may run first, and disks may be slow."""
 
@@ -36,6 +38,10 @@ class VolumeCalls(CallGroup):
         """List the volumes, or the one named `<project>/<name>`. With `has_sizes`, every node is asked."""
         target = target_of("/v1/volumes", (("volume", volume or None), ("sizes", has_sizes or None)))
         return await self._call("GET", target, VolumesReply)
+
+    async def disk(self, node: NodeId) -> DiskReply:
+        """Return what uses the disk of a node."""
+        return await self._call("GET", f"/v1/nodes/{quote(node, safe='')}/disk", DiskReply)
 
     async def change(
         self, project: ProjectName, volume: str, action: VolumeAction, request: VolumeRequest

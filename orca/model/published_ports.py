@@ -8,7 +8,7 @@ from orca.model.allowed_hosts import canonical_address
 from orca.model.connectivity import is_isolated
 from orca.model.ingress import RelayedPort
 from orca.model.replication import replicates_itself
-from orca.model.spec import PortSpec, Protocol, ServiceSpec
+from orca.model.spec import PortSpec, Protocol, RuntimeKind, ServiceSpec
 
 WEB_PORTS: Final = {"http": 80, "https": 443}
 """The ports that the ingress shares with a service that publishes them."""
@@ -24,6 +24,19 @@ def is_on_every_address(port: PortSpec) -> bool:
 def is_on_every_node(spec: ServiceSpec, port: PortSpec) -> bool:
     """Return whether a published port responds on every node, wherever its replica runs."""
     return spec.is_relayed(port) and is_on_every_address(port)
+
+
+def forwarded_ports(spec: ServiceSpec) -> tuple[PortSpec, ...]:
+    """Return the ports that Docker forwards from other hosts. The daemon itself listens for a Wasm service."""
+    published = (port for port in spec.ports if port.host_port is not None and not spec.is_relayed(port))
+    return tuple(port for port in published if spec.runtime is RuntimeKind.DOCKER and not _is_on_loopback(port))
+
+
+def _is_on_loopback(port: PortSpec) -> bool:
+    try:
+        return canonical_address(ip_address(port.host_ip.strip("[]"))).is_loopback
+    except ValueError:
+        return False  # `apply` must accept any spec
 
 
 def loopback_hosts(spec: ServiceSpec, listen: int | None) -> tuple[str, ...]:

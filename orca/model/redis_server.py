@@ -10,8 +10,6 @@ from orca.model.spec import ContainerImage, ServiceSpec
 from orca.model.storage import local_volumes
 
 SERVER_PROGRAMS: Final = frozenset({"redis-server", "valkey-server", "redict-server"})
-DATA_DIRECTORY: Final = "/data"
-"""Where the official images keep their data. Most of them declare it as a volume."""
 STORAGE_SETTINGS: Final = frozenset(
     {
         "include",

@@ -452,8 +452,8 @@ class ServiceSpec(_Value, frozen=True):
     """Complete specification of a service.
 
     The cluster fills in four fields at a deploy, and ignores them in requests. `relayed_ports` are the published TCP
-    ports that the ingress serves instead of the replica's runtime. A Redis that `has_append_only_file` is started so
-    that it writes each change before it replies. `holds_calls` and `is_tunnel` have no effect: they remain because
+    ports that the ingress serves instead of the replica's runtime. A server that `has_append_only_file` is started
+    with its setting from `write_settings`. `holds_calls` and `is_tunnel` have no effect: they remain because
     releases before 0.7.0 have stored them.
     """
 

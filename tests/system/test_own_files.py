@@ -81,6 +81,30 @@ def test_files_of_a_project_that_fails_over_outlast_a_restart_a_switchover_and_a
     assert set_aside(cluster) == []
 
 
+def test_deleted_file_is_copied_from_a_snapshot_through_a_node_that_is_not_the_owner(cluster):
+    owner = wait_for_protection(SmallProject(cluster, "gallery", ""))
+    other = cluster.others(owner)[0]
+    run_in(cluster, "gallery/app", "mkdir /data/album; head -c 3000000 /dev/urandom >/data/album/photo")
+    digest = run_in(cluster, "gallery/app", "sha256sum </data/album/photo")
+    cluster.orca("restart", "gallery/app")  # the snapshot from before a release is never thinned out
+    wait_for(lambda: other.orca("restore", "--list", "gallery/app:/data/album/photo").code == 0, "a snapshot has it")
+    run_in(cluster, "gallery/app", "rm -r /data/album")
+
+    wait_for(
+        lambda: "it last existed at" in other.orca("restore", "--list", "gallery/data:/album/photo").out,
+        "a snapshot lacks it",
+    )
+    other.orca("cp", "--last", "gallery/app:/data/album", "/srv").good()
+    assert other.run("sh", "-c", "sha256sum </srv/album/photo").good().out == digest
+
+    nodes = {node["name"]: node["usage"] for node in other.orca("disk", "--json").good().json()["nodes"]}
+    sizes = {(one["kind"], one["name"]): one["size_bytes"] for one in nodes[owner.name]}
+    assert None not in sizes.values()
+    assert sizes["history", "gallery"] > 3_000_000 > sizes["volume", "gallery/data"]
+    assert min(sizes["pool reserve", ""], sizes["images", ""]) > 2**20
+    assert "standby copy" in {one["kind"] for one in nodes[other.name]}
+
+
 def test_takeover_does_not_wait_for_the_files_and_the_former_owner_sets_them_aside(cluster):
     project = SmallProject(cluster, "gallery", "")
     owner = wait_for_protection(project)
@@ -93,6 +117,7 @@ def test_takeover_does_not_wait_for_the_files_and_the_former_owner_sets_them_asi
     (directory,) = wait_for(lambda: set_aside(cluster), "the files are set aside")
     assert (directory / "app/uploads/before-power-cut").read_text() == "photo\n"
     wait_for(lambda: directory.name in cluster.orca("events").out, "an event names the directory")
+    assert f"rm -r {directory}" in cluster.orca("disk", owner.name).out
     project.remove()
 
 

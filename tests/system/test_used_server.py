@@ -28,6 +28,41 @@ command = ["sh", "-c", "mkdir -p /www; echo blog > /www/index.html; exec httpd -
 port = 80
 domain = "blog.test"
 """
+PUBLISHED = f"""
+image = "{WEB_IMAGE}"
+command = ["sh", "-c", "mkdir -p /www; echo db > /www/index.html; exec httpd -f -p 80 -h /www"]
+ports = ["5432:80", "5433:80"]
+stop_timeout = "1s"
+"""
+NFT_FIREWALL = """
+table inet own {
+  set office { type ipv4_addr; flags interval; }
+  chain from_office { tcp dport 5433 counter accept; }
+  chain input {
+    type filter hook input priority 0; policy drop;
+    ct state vmap { established : accept, related : accept, invalid : drop }
+    iifname "lo" accept
+    tcp dport { 22, 80, 443 } accept
+    ip saddr @office jump from_office
+    tcp dport 5433 reject with tcp reset
+  }
+  chain output { type filter hook output priority 0; oifname "none" drop; }
+}
+"""
+FIREWALLS = {
+    "ufw": (
+        "ufw --force reset && ufw allow 22/tcp && ufw --force enable",
+        "ufw allow from {address} to any port 5433",
+        "ufw --force reset",
+    ),
+    "nft": (
+        f"echo '{NFT_FIREWALL}' | nft -f -",
+        "nft add element inet own office '{{ {address} }}'",
+        "nft delete table inet own",
+    ),
+}
+"""The commands that turn each on, open port 5433 to one client, and turn it off."""
+OWN_RULES = "iptables -t mangle -S; nft list tables"
 
 
 @pytest.fixture(scope="module")
@@ -59,13 +94,14 @@ def compose_up(cluster):
     wait_for_page(cluster, 80, "front")
 
 
-def wait_for_page(cluster, port, text, domain="front.test"):
+def fetch_page(cluster, port, domain="front.test"):
     url = f"http://{cluster.hosts[0].address}:{port}/"
     fetch = cluster.client.command("curl", "-sm", "3", "-H", f"Host: {domain}", url)
-    wait_for(
-        lambda: subprocess.run(fetch, capture_output=True, text=True, check=False).stdout == f"{text}\n",
-        f"port {port} serves {text}",
-    )
+    return subprocess.run(fetch, capture_output=True, text=True, check=False).stdout
+
+
+def wait_for_page(cluster, port, text, domain="front.test"):
+    wait_for(lambda: fetch_page(cluster, port, domain) == f"{text}\n", f"port {port} serves {text}")
 
 
 def ingress_ports(host):
@@ -207,6 +243,40 @@ def test_advice_is_for_the_firewall_in_use_and_opens_the_port(cluster, host, clo
     wait_for_page(cluster, 80, "blog", "blog.test")
     host.run("sh", "-c", undo).good()
     host.network.unblock()
+
+
+@pytest.mark.parametrize("firewall", FIREWALLS)
+def test_new_port_obeys_the_firewall_and_the_deploy_says_how_to_open_it(cluster, host, firewall):
+    close, allow_client, undo = FIREWALLS[firewall]
+    host.run("sh", "-c", close).good()
+
+    done = host.deploy(f'{BLOG}[[service]]\nname = "db"\n{PUBLISHED}')
+    said = " ".join((done.out + done.err).split())
+    (command,) = re.findall("port 5432 of db is closed on n1.*?allow everyone with `(.+?)`", said)
+    assert command.split()[0] == firewall
+    assert "despite the host's firewall" not in said
+    assert host.run("curl", "-sm", "3", "http://127.0.0.1:5432/").out == "db\n"
+    assert fetch_page(cluster, 5432) == ""
+
+    host.run("sh", "-c", allow_client.format(address="192.0.2.1")).good()
+    host.stop_daemon()
+    assert fetch_page(cluster, 5432) == ""
+    host.spawn("up")
+    cluster.wait_for_members()
+    assert fetch_page(cluster, 5432) == ""
+
+    host.run("sh", "-c", command).good()
+    wait_for_page(cluster, 5432, "db")
+    assert fetch_page(cluster, 5433) == ""
+    host.run("sh", "-c", allow_client.format(address=cluster.client.address)).good()
+    wait_for_page(cluster, 5433, "db")
+
+    host.orca("rm", "db", "--yes").good()
+    wait_for(
+        lambda: "orca-fw" not in host.run("sh", "-c", OWN_RULES).out.lower().replace("firewall", "fw"),
+        "the copy of the firewall is removed",
+    )
+    host.run("sh", "-c", undo).good()
 
 
 def test_limit_that_docker_drops_is_reported(cluster, host):

@@ -15,5 +15,5 @@ def redis_gaps(situation: SchedulingContext, specs: Iterable[ServiceSpec]) -> It
             yield ProtectionGap(
                 kind=GapKind.MEMORY,
                 problem=f"{spec.name} can acknowledge writes that are only in its memory, as its image has no shell",
-                fix="use an image with /bin/sh, in which Orca can turn its append-only file on",
+                fix="use an image with /bin/sh, in which Orca can make it store each change",
             )

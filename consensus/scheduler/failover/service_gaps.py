@@ -16,6 +16,7 @@ from orca.model.spec import ContainerImage, PortSpec, RuntimeKind, ServiceSpec
 from orca.model.storage import local_volumes
 from orca.model.tested_apps import known_app
 from orca.model.unheld_calls import ALL_CALLS
+from orca.model.write_settings import MOSQUITTO, write_setting_of
 
 TURN_ON: Final = "remove `failover: false` from the service"
 DEPLOY_AGAIN: Final = "deploy again"
@@ -160,8 +161,15 @@ def memory_fix(spec: ServiceSpec) -> str:
     if is_dragonfly(spec):
         return "use Redis or Valkey, or mount a tmpfs instead of its volume if it is only a cache"
 
+    if write_setting_of(spec) is MOSQUITTO and MOSQUITTO.can_apply(spec):
+        if not spec.has_append_only_file:
+            return DEPLOY_AGAIN
+        return "it saves a message just after its reply, and no setting changes that, so send the last ones again"
+
     app = known_app(spec)
     if app is not None and app.loses == "memory":
+        if not app.setting:
+            return "use the makers' image with its own command, to which Orca applies the setting that it needs"
         return f"{app.setting}, which Orca cannot check"
 
     command = " ".join(spec.source.command or ()) if isinstance(spec.source, ContainerImage) else ""

@@ -1,5 +1,7 @@
 """Commands that record where volumes are and resolve their loss."""
 
+from typing import ClassVar
+
 import msgspec
 
 from consensus.state.commands.base import Change, CommandPart, SystemCommand
@@ -23,10 +25,14 @@ class ReserveVolumes(SystemCommand, frozen=True, kw_only=True, tag="reserve_volu
     """Choose nodes for bind mounts. Volumes that a replica has written to keep their nodes.
 
     `seeds` has the `VolumeRecord.seed` of each volume that is about to get the client's files.
+    `open_ports` are the host ports of the services that are being adopted with their volumes.
     """
+
+    fields_since: ClassVar[dict[str, int]] = {"open_ports": 8}
 
     reservations: tuple[Reservation, ...]
     seeds: dict[str, str] = msgspec.field(default_factory=dict)
+    open_ports: dict[ServiceId, tuple[int, ...]] = msgspec.field(default_factory=dict)
 
 
 class ConfirmVolume(SystemCommand, frozen=True, kw_only=True, tag="confirm_volume"):

@@ -8,9 +8,9 @@ from consensus.state.secret_pins import pins_of, replica_pins
 from orca.model.core_api_view import RolloutState
 from orca.model.job_derivation import is_run
 from orca.model.published_ports import can_relay, is_on_every_address, loopback_relays_of, wants_relay
-from orca.model.redis_server import can_get_append_only_file
 from orca.model.replication import replicates_itself
 from orca.model.spec import ServiceSpec, template_hash
+from orca.model.write_settings import can_get_write_setting, write_setting_of
 
 
 def with_present_failover(state: ClusterState, record: ServiceRecord, target: RevisionRecord) -> RevisionRecord:
@@ -53,7 +53,8 @@ def _marked_like(present: ServiceSpec, earlier: ServiceSpec) -> ServiceSpec:
 
 
 def _adapted_like(present: ServiceSpec, earlier: ServiceSpec) -> ServiceSpec:
-    if present.has_append_only_file and can_get_append_only_file(earlier):
+    is_same_server = write_setting_of(present) is write_setting_of(earlier)
+    if present.has_append_only_file and is_same_server and can_get_write_setting(earlier):
         earlier = replace(earlier, has_append_only_file=True)
 
     # A port on loopback that Docker serves now stays with Docker.

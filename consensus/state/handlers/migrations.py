@@ -14,6 +14,7 @@ from consensus.state.approvals import derived_approvals
 from consensus.state.cluster import ClusterState
 from consensus.state.handlers.volumes import settle_volumes
 from consensus.state.host_ties import choose_home
+from consensus.state.open_ports import keep_present_ports_open
 from consensus.state.preview_names import named_source
 from consensus.state.records import ApiTokenRecord, SsoUserRecord
 from consensus.state.schema_gates import SchemaGate
@@ -32,6 +33,8 @@ def migrate(state: ClusterState, schema: int, at_ms: WallMs) -> None:
         _store_owners(state)
     if state.schema < SchemaGate.TEAM_PREVIEWS <= schema:
         _store_independent_projects(state, at_ms)
+    if state.schema < SchemaGate.FIREWALLED_PORTS <= schema:
+        keep_present_ports_open(state)
 
     # The steps below use the handlers' own functions, which follow the rules of the active schema.
     state.schema = schema

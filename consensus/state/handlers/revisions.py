@@ -9,6 +9,7 @@ from consensus.state.commands.base import Change
 from consensus.state.former_services import former_revisions
 from consensus.state.handlers.following import refuse_rolled_back
 from consensus.state.handlers.scaling import as_scaled
+from consensus.state.open_ports import forget_closed_ports
 from consensus.state.records import RevisionKind, RevisionRecord, RolloutRecord
 from consensus.state.schema_gates import SchemaGate
 from consensus.state.secret_pins import Pins, inherited_pins
@@ -80,6 +81,8 @@ def add_revision(
         return ServiceChange(service=service, action=ChangeAction.CREATE, revision=new.revision)
     if new.is_rollback:
         refuse_rolled_back(state, record.spec, new.spec)
+    else:
+        forget_closed_ports(state, record)
     replicas = list(state.allocation_table.of_service(service).values())
     # Allocations with an unchanged template move to the new revision without restarting.
     for one in replicas:

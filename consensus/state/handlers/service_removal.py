@@ -60,7 +60,7 @@ def remove_service(state: ClusterState, service: ServiceId, at_ms: WallMs, *, re
 
 def _keep_data_settings(state: ClusterState, record: ServiceRecord) -> None:
     settings = state.data_settings.pop(record.id, DataSettings())
-    settings = replace(settings, has_append_only_file=record.spec.has_append_only_file)
+    settings = replace(settings, has_append_only_file=record.spec.has_append_only_file, open_ports=())
     if settings == DataSettings():
         return
     state.data_settings[record.id] = settings  # the latest removal is last

@@ -18,6 +18,7 @@ from consensus.state.commands.volumes import RecordVolumeBackup
 from consensus.state.failover_records import UNATTACHED
 from consensus.state.handlers.results_and_validation import NOTHING, CommandRejected, HandlerResult, touch_plans
 from consensus.state.handlers.revisions import base_of, new_rollout
+from consensus.state.open_ports import set_open_ports
 from consensus.state.replicated_data.lookup import transfer_conflict
 from consensus.state.schema_gates import SchemaGate
 from consensus.state.transfer_queries import active_moves, barred_nodes, standbys_of
@@ -50,6 +51,8 @@ def apply_volume(state: ClusterState, at: StateRevision, command: VolumeCommand)
             reserve_volumes(state, command.reservations)
             for volume in sorted(command.seeds.keys() & state.volumes.keys()):
                 state.volumes[volume] = replace(state.volumes[volume], seed=command.seeds[volume])
+            for service, numbers in sorted(command.open_ports.items()):
+                set_open_ports(state, service, numbers)
         case ConfirmVolume():
             _confirm(state, command)
         case ReportMissingVolume():

@@ -18,7 +18,7 @@ from node.app_data.backups.thread_streams import iterate_in_thread, stream_from_
 from node.runtime.volume_tar_validation import CHUNK_BYTES
 from orca.errors import NotAvailableError
 
-_END: Final = bytes(2 * tarfile.BLOCKSIZE)
+END_MARKER: Final = bytes(2 * tarfile.BLOCKSIZE)
 type _Write = Callable[[bytes], object]
 
 
@@ -50,10 +50,10 @@ def copy_tars(sources: Iterable[tuple[str, Iterator[bytes]]], write: _Write, sum
                 _move(entry, prefix)
                 if entry.name not in directories:
                     directories.update([entry.name] if entry.isdir() else ())
-                    summary.add(entry, _copy(entry, content, write))
+                    summary.add(entry, write_entry(entry, content, write))
     except tarfile.TarError as error:
         raise incomplete_archive(error) from error
-    write(_END)
+    write(END_MARKER)
 
 
 def checked_tar(
@@ -84,8 +84,8 @@ def _move(entry: tarfile.TarInfo, prefix: str) -> None:
     entry.pax_headers = {key: value for key, value in entry.pax_headers.items() if key not in {"path", "linkpath"}}
 
 
-def _copy(entry: tarfile.TarInfo, content: Iterator[bytes], write: _Write) -> bytes:
-    """Return the first bytes of the content."""
+def write_entry(entry: tarfile.TarInfo, content: Iterator[bytes], write: _Write) -> bytes:
+    """Write a header and its content, and return the first bytes of that."""
     write(entry.tobuf(tarfile.PAX_FORMAT, "utf-8", "surrogateescape"))
     head = b""
     for piece in content:
@@ -115,5 +115,5 @@ class _Reader:
         """Read to the end, which raises any error of the producer, and require the end marker at `offset`."""
         while self.read():
             pass
-        if self._data_size > offset or self._size < offset + len(_END):
+        if self._data_size > offset or self._size < offset + len(END_MARKER):
             raise tarfile.ReadError("no end marker")

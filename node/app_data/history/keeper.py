@@ -127,6 +127,10 @@ class HistoryKeeper:
                 return
             await self._drop(snapshots[:1], "budget")
 
+    async def size_bytes(self) -> int:
+        """Estimate the space that only the history takes. Raises OrcaError."""
+        return sum(await self._measure())
+
     async def respond(self, query: Query, taker: SnapshotTaker) -> HistoryReply:
         """Respond as the owner. Raises OrcaError."""
         match query:

@@ -225,6 +225,11 @@ class Pool:
         self._progress = ""
         self._progress_at = 0.0
 
+    @property
+    def unused_file_bytes(self) -> int:
+        """What its file takes from the host's disk, and has no data in yet."""
+        return 0 if self._file is None else self.space.free
+
     def journal_of(self, member_directory: Path) -> Path:
         """Return where a member's journal is. A synced write beside the pool's file costs a fraction of one in it."""
         if self._file is None:

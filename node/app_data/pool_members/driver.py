@@ -154,6 +154,21 @@ class PoolDriver:
             raise NotAvailableError(f"{self._context.name} does not serve the project's volumes at the moment")
         return await member.history.respond(query, member.sender)
 
+    def unused_file_bytes(self) -> int:
+        """Return what the pool's file takes from the host's disk in advance."""
+        return 0 if self._pool is None else self._pool.unused_file_bytes
+
+    async def history_sizes(self, within_s: float) -> dict[ProjectName, int | None]:
+        """Estimate the size of each project's history; None where that fails or takes too long."""
+        deadline = trio.current_time() + within_s
+        sizes: dict[ProjectName, int | None] = {}
+        for group in list(self._context.state.failover.values()):
+            if (member := self._members.get(group.id)) is not None:
+                sizes[group.project] = None
+                with trio.move_on_at(deadline), suppress(OrcaError):
+                    sizes[group.project] = await member.history.size_bytes()
+        return sizes
+
     async def clean_up(self, leftover: LeftoverRecord) -> None:
         """Delete what the pool has of a volume that was removed, or of data that was set aside. Raises OrcaError."""
         if leftover.action not in {Cleanup.DELETE, Cleanup.DELETE_SET_ASIDE}:

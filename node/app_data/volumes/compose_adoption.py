@@ -1,17 +1,18 @@
 """Take over the volumes and ports of a project that Docker Compose runs on this host, and give them back."""
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from typing import TYPE_CHECKING, Protocol
 
 import trio
 
 from consensus.driver import ReplicaDriver
 from consensus.state.commands import Reservation, ReserveVolumes
+from consensus.state.schema_gates import SchemaGate
 from node.core.proposer import raise_if_rejected
 from orca.clock_rng_ids import Clock
 from orca.errors import ConflictError, InvalidRequestError, NotAvailableError, OrcaError
-from orca.model.compose_project_view import Adoption, AdoptRequest, ComposeProjectReply, VolumeLink
-from orca.model.ids import NodeId, ProjectName
+from orca.model.compose_project_view import Adoption, AdoptRequest, ComposeContainer, ComposeProjectReply, VolumeLink
+from orca.model.ids import NodeId, ProjectName, ServiceId, dns_label
 from orca.model.storage import is_system_path, volumes_of
 
 if TYPE_CHECKING:
@@ -79,8 +80,12 @@ class ComposeAdoption:
                 VolumeLink(volume=volume, engine_name=exact, nodes=(self._node,))
                 for volume, exact in request.volumes.items()
             )
+            ports: dict[ServiceId, tuple[int, ...]] = {}
+            for container in found.containers:
+                service = _service_of(request.project, container)
+                ports[service] = (*ports.get(service, ()), *sorted(await engine.host_ports(container)))
             with trio.CancelScope(shield=True):  # a client that disconnects must not leave half a project running
-                await self._record(request.project, *wanted)
+                await self._record(request.project, wanted, {name: found for name, found in ports.items() if found})
                 self._web_ports.drop_claims()  # or the ingress would take a port that the new services need
                 try:
                     await engine.stop(found.containers)
@@ -110,7 +115,10 @@ class ComposeAdoption:
             await self._web_ports.give_back(await engine.published_ports(before.containers))
             await engine.restore(before.containers)
         finally:
-            await self._record(before.project, *before.links)
+            state = self._replica.state
+            services = (_service_of(before.project, container) for container in before.containers)
+            unused = (one for one in services if one not in state.services and state.data_settings_of(one).open_ports)
+            await self._record(before.project, before.links, dict.fromkeys(unused, ()))
 
     def _require_engine(self) -> ComposeProjects:
         if self._engine is None:
@@ -143,11 +151,19 @@ class ComposeAdoption:
         nodes = dict.fromkeys(one.node for one in record.homes or record.locations)
         return VolumeLink(volume=volume, engine_name=record.engine_name, nodes=tuple(nodes))
 
-    async def _record(self, project: ProjectName, *links: VolumeLink) -> None:
+    async def _record(
+        self, project: ProjectName, links: Iterable[VolumeLink], open_ports: dict[ServiceId, tuple[int, ...]]
+    ) -> None:
+        if self._replica.state.schema < SchemaGate.FIREWALLED_PORTS:
+            open_ports = {}  # every port that is published by then stays open
         reservations = tuple(
             Reservation(volume=f"{project}/{one.volume}", path="", nodes=one.nodes, engine_name=one.engine_name)
             for one in links
         )
-        if reservations:
-            command = ReserveVolumes(at_ms=self._clock.wall(), reservations=reservations)
+        if reservations or open_ports:
+            command = ReserveVolumes(at_ms=self._clock.wall(), reservations=reservations, open_ports=open_ports)
             raise_if_rejected(await self._replica.propose(command))
+
+
+def _service_of(project: ProjectName, container: ComposeContainer) -> ServiceId:
+    return ServiceId(f"{project}/{dns_label(container.service)}")

@@ -69,10 +69,12 @@ class VolumeInventory:
         return await list_local_volumes(self._context, request)
 
 
-async def list_local_volumes(context: TransferContext, request: InventoryRequest) -> dict[str, FoundVolume]:
-    """Return this node's volumes, with the sizes that can be measured within `SIZES_S`."""
+async def list_local_volumes(
+    context: TransferContext, request: InventoryRequest, within_s: float = SIZES_S
+) -> dict[str, FoundVolume]:
+    """Return this node's volumes, with the sizes that can be measured in time."""
     state = context.state
-    deadline = trio.current_time() + SIZES_S
+    deadline = trio.current_time() + within_s
     exact = {one.engine_name for one in state.volumes.values() if one.engine_name}
     own = await context.volumes.own_volumes()
     refs = {name: VolumeRef(id=name) for name, docker_name in own.items() if docker_name not in exact}

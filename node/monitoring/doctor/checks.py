@@ -262,7 +262,7 @@ def _node_findings(report: NodeReport) -> Iterator[Finding]:
                 severity=Severity.ERROR if share < DISK_ERROR else Severity.WARNING,
                 subject=report.name,
                 message=f"only {share:.0%} of the disk that holds {disk.path} is free ({disk.free_bytes // 2**20} MiB)",
-                mend=f"on {report.name}: run `docker builder prune` and `docker image prune`, or enlarge the disk",
+                mend=f"`orca disk {report.name}` shows what uses it, and how to free that",
                 cause="disk",
             )
     if report.store_problem:

@@ -48,12 +48,12 @@ class HostPorts:
         reason = f"INPUT would admit clients that {USER_CHAIN} on {opening.restricted_on} keeps out"
         return ClosedPort(port=port.listen, reason=reason, fix=restriction_fix(port.listen, self._version))
 
-    def blocked(self, port: RelayedPort) -> ClosedPort | None:
+    def blocked(self, port: RelayedPort, protocol: str = "tcp") -> ClosedPort | None:
         """Return how the host's firewall closes `port`, or None if it does not."""
         if not self._host.interfaces:
             return None
 
-        packet = Packet(self._host, port, self._host.interfaces[0], is_forwarded=False)
+        packet = Packet(self._host, port, self._host.interfaces[0], is_forwarded=False, protocol=protocol)
         for chain in self._chains:
             if not _Stranger(packet, chain).is_blocked():
                 continue
@@ -62,8 +62,8 @@ class HostPorts:
                 continue
 
             firewall = firewall_of(chain, self._version)
-            for_all = firewall.allow(port.listen)
-            for_some = firewall.allow(port.listen, source=_NETWORK)
+            for_all = firewall.allow(port.listen, protocol)
+            for_some = firewall.allow(port.listen, protocol, source=_NETWORK)
             fix = f"allow everyone with `{for_all}`, or only some clients with `{for_some}`"
             if is_restricted:
                 fix = f"allow only the clients that {USER_CHAIN} admits, with `{for_some}`"

@@ -1,5 +1,6 @@
 """Read this host's filter rules from the kernel."""
 
+from collections.abc import Mapping
 from ipaddress import IPv4Network
 from typing import Any, Final
 
@@ -75,24 +76,29 @@ async def read_firewalls() -> tuple[Firewall, ...] | None:
     return tuple(firewalls)
 
 
+def is_native_input(chain: Mapping[str, Any]) -> bool:
+    """Return whether incoming IP packets enter a chain of nftables that iptables does not list."""
+    if chain.get("hook") != "input":
+        return False
+    return chain["family"] == "inet" or (chain["family"] in {"ip", "ip6"} and chain["name"] != "INPUT")
+
+
 async def _native_chains(version: int) -> tuple[InputChain, ...]:
     """Return the input chains of nftables that iptables does not list."""
     found = []
-    for item in await _nft("list", "chains"):
+    for item in await list_nft("list", "chains"):
         chain = item.get("chain", {})
-        if chain.get("hook") != "input" or chain["family"] not in {"inet", "ip" if version == 4 else "ip6"}:
-            continue
-        if chain["name"] == "INPUT" and chain["family"] != "inet":
+        if not is_native_input(chain) or chain["family"] == ("ip6" if version == 4 else "ip"):
             continue
 
         # A set of banned addresses can be huge, so only the sets of ports are read.
         table = (chain["family"], chain["table"])
-        items = await _nft("--terse", "list", "table", *table)
+        items = await list_nft("--terse", "list", "table", *table)
         port_sets = {}
         for declaration in items:
             for kind, named in declaration.items():
                 if named.get("type") == "inet_service":
-                    for listed in await _nft("list", kind, *table, named["name"]):
+                    for listed in await list_nft("list", kind, *table, named["name"]):
                         port_sets[f"@{named['name']}"] = listed[kind].get("elem", [])
 
         rules = translate_rules(items, port_sets)
@@ -100,7 +106,7 @@ async def _native_chains(version: int) -> tuple[InputChain, ...]:
     return tuple(found)
 
 
-async def _nft(*arguments: str) -> list[Any]:
+async def list_nft(*arguments: str) -> list[Any]:
     """Return the objects that `nft` lists; none on a host without that program."""
     try:
         output = await run_command(["nft", "--json", *arguments])

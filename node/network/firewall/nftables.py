@@ -10,6 +10,7 @@ from node.network.iptables.port_access import Condition, Rule
 
 _OPTIONS: Final = {
     "tcp dport": "--dports",
+    "udp dport": "--dports",
     "th dport": "--dports",
     "ip saddr": "-s",
     "ip6 saddr": "-s",
@@ -20,7 +21,7 @@ _OPTIONS: Final = {
     "meta iifname": "-i",
     "ct state": "--ctstate",
 }
-_OTHER_PROTOCOLS: Final = frozenset({"udp", "icmp", "icmpv6", "sctp"})
+_OTHER_PROTOCOLS: Final = frozenset({"icmp", "icmpv6", "sctp"})
 
 
 def translate_rules(items: Sequence[Any], port_sets: Mapping[str, Any]) -> dict[str, list[Rule]]:
@@ -37,7 +38,9 @@ def _rules(statements: Sequence[Any], port_sets: Mapping[str, Any]) -> Iterator[
     conditions: list[Condition] = []
     for statement in statements:
         match statement:
-            case {"match": {"left": left, "op": "==" | "!=" | "in" as operator, "right": right}}:
+            case {"match": {"left": dict() as left, "op": "==" | "!=" | "in" as operator, "right": right}}:
+                if (protocol := left.get("payload", {}).get("protocol")) in {"tcp", "udp"}:
+                    conditions.append(Condition("-p", protocol, is_negated=False))
                 conditions.append(_condition(left, _elements(right, port_sets), is_negated=operator == "!="))
             case {"match": _} | {"xt": _} | {"limit": {"inv": True}} | {"meter": _} | {"set": _} | {"ct count": _}:
                 conditions.append(Condition("unknown", "", is_negated=False))

@@ -13,7 +13,7 @@ from orca.model.ids import NodeId, ServiceId, display_name
 from orca.model.ingress import RelayedPort
 from orca.model.node import ClosedPort
 from orca.model.published_ports import ipv6_ports, loopback_relays_of, public_relays_of
-from orca.model.spec import RuntimeKind, ServiceSpec
+from orca.model.spec import PortSpec, RuntimeKind, ServiceSpec
 
 
 class ServedPort(NamedTuple):
@@ -80,6 +80,18 @@ def review_new_ports(
     for node, host in hosts.items():
         firewall = HostPorts(host, restrictions, version)
         blocked[node] = [closed for port in ports if (closed := firewall.blocked(port.relay))]
+    return blocked
+
+
+def review_forwarded_ports(
+    ports: Sequence[PortSpec], hosts: Mapping[NodeId, HostFilter], version: int
+) -> dict[NodeId, list[ClosedPort]]:
+    """Return those of Docker's `ports` that each host's firewall would close. Raises ValueError like the above."""
+    blocked = {}
+    for node, host in hosts.items():
+        firewall = HostPorts(host, (), version)
+        relays = ((RelayedPort(listen=port.host_port or 0, port=port.port), port.protocol.value) for port in ports)
+        blocked[node] = [closed for relay, protocol in relays if (closed := firewall.blocked(relay, protocol))]
     return blocked
 
 

@@ -141,13 +141,14 @@ class Packet(NamedTuple):
     port: RelayedPort
     interface: str
     is_forwarded: bool
+    protocol: str = "tcp"
 
     def decide(self, option: str, value: str) -> bool | None:  # noqa: PLR0911 - one for each kind of condition
         """Return whether the packet meets a condition; None if that depends on more than is known."""
         host = self.host
         match option:
             case "-p":
-                return not {"tcp", "all"}.isdisjoint(value.split(","))
+                return not {self.protocol, "all"}.isdisjoint(value.split(","))
             case "-i":
                 return any(fnmatchcase(self.interface, name.replace("+", "*")) for name in value.split(","))
             case "-o" if value in host.interfaces:

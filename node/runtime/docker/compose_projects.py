@@ -72,6 +72,12 @@ class ComposeProjects:
         listed = await self._query(lambda client: running_with_mounts(client, {"label": f"{LABEL_PROJECT}={project}"}))
         return {source for one in listed for source in _written(one)}
 
+    async def host_ports(self, container: ComposeContainer) -> set[int]:
+        """Return the host ports of a container, whether or not it runs."""
+        config = await self._query(lambda client: client.inspect_container(container.id)["HostConfig"])
+        places = (bound for bindings in (config.get("PortBindings") or {}).values() for bound in bindings or ())
+        return {int(bound["HostPort"]) for bound in places if bound["HostPort"].isdecimal()}
+
     async def published_ports(self, containers: Sequence[ComposeContainer]) -> dict[int, int]:
         """Return the TCP ports that the running `containers` publish on every address, each with its target."""
 

@@ -19,6 +19,7 @@ from orca.errors import ConflictError, OrcaError, QuotaExceededError
 from orca.model.core_api_view import DeployRequest
 from orca.model.ids import NodeId, ProjectName
 from orca.model.node import ClosedPort, NodeFacts
+from orca.model.published_ports import forwarded_ports
 from orca.model.spec import ServiceSpec
 
 
@@ -73,6 +74,17 @@ def with_closed_ports(
 def port_warnings(
     nodes: Mapping[NodeId, NodeFacts], specs: Sequence[ServiceSpec], closed_ports: Mapping[NodeId, Sequence[ClosedPort]]
 ) -> list[str]:
-    """Return warnings about the ports at which clients would not find a service after a takeover."""
+    """Return warnings about the ports at which clients would not find a service, now or after a takeover."""
     gaps = gaps_on_nodes(with_closed_ports(nodes, closed_ports).values(), specs)
-    return [f"after this deploy, {gap.text}" for gap in gaps]
+    warnings = [f"after this deploy, {gap.text}" for gap in gaps]
+
+    names: dict[ClosedPort, list[str]] = {}
+    for node in sorted(nodes.keys() & closed_ports.keys()):
+        for closed in closed_ports[node]:
+            names.setdefault(closed, []).append(nodes[node].name)
+    for spec in specs:
+        numbers = {port.host_port for port in forwarded_ports(spec)}
+        for closed in (closed for closed in names if closed.port in numbers):
+            where = f"port {closed.port} of {spec.name} is closed on {', '.join(sorted(names[closed]))}"
+            warnings.append(f"{where}: {closed.reason}; {closed.fix}")
+    return warnings

@@ -28,7 +28,7 @@ if TYPE_CHECKING:
         help="Return to just before the last deploy, or deploy N.",
     ),
     option("--undo", "is_undo", is_flag=True, help="Bring back what the last restore or update replaced."),
-    option("--list", "is_list", is_flag=True, help="List the snapshots and show the last restore."),
+    option("--list", "is_list", is_flag=True, help="List the snapshots, or the versions of NAME:PATH."),
     option("--cancel", "is_cancel", is_flag=True, help="End a running restore with the data from before it."),
     option(
         "--give-up", "gives_up", is_flag=True, help="With --cancel: stop putting that data back, and start nothing."
@@ -44,13 +44,16 @@ if TYPE_CHECKING:
     option("--yes", "-y", "is_sure", is_flag=True, help="Do not ask."),
     more="With PROJECT/VOLUME, the other volumes and the code stay as they are. The whole project stops meanwhile. "
     "TIME is an age such as '10 minutes ago', or a time such as 2:30pm, 'yesterday 9am' or 2026-01-31T14:30Z; "
-    "without a zone it is local. `orca backup ls` shows the IDs.",
+    "without a zone it is local. `orca backup ls` shows the IDs.\n\n"
+    "--list also takes SERVICE:PATH or PROJECT/VOLUME:PATH. It then shows how the path has changed and when it last "
+    "existed, or with --at what it contained. `orca cp --at` copies it.",
     examples=[
         "orca restore shop --at 'yesterday 9am'",
         "orca restore shop --before-deploy",
         "orca restore shop/media --at 10m",
         "orca restore shop --at 0bb18e8cfd0a",
         "orca restore shop --undo",
+        "orca restore --list web:/uploads --at 1h",
     ],
 )
 async def restore_command(  # noqa: PLR0913 - one for each option
@@ -74,14 +77,19 @@ async def restore_command(  # noqa: PLR0913 - one for each option
     is_sure: bool,
 ) -> int:
     """Return a project or a volume to an earlier time."""
+    from orca.cli.data.earlier_files import list_earlier
     from orca.cli.data.restore_output import show_snapshots
     from orca.client.restores import RestoreClient
+    from orca.commands.copy.paths import split_location
     from orca.errors import InvalidRequestError
     from orca.model.ids import ProjectName
     from orca.model.restore import RestoreRequest
     from orca.model.units import WallMs
 
-    if sum((at is not None, before_release is not None, is_undo, is_list, is_cancel, is_forget)) != 1:
+    owner, path = split_location(project)
+    if owner and not is_list:
+        raise InvalidRequestError("a path can only be listed, with --list", hint="copy it with `orca cp --at TIME`")
+    if sum((at is not None and not owner, before_release is not None, is_undo, is_list, is_cancel, is_forget)) != 1:
         raise InvalidRequestError(
             "give exactly one of --at, --before-deploy, --undo, --list, --cancel and --forget",
             hint="for example `orca restore PROJECT --at 10m`; --at also takes a backup's ID",
@@ -90,6 +98,9 @@ async def restore_command(  # noqa: PLR0913 - one for each option
         raise InvalidRequestError("--skip, --keep-release, --from and --dry-run need --at, --before-deploy or --undo")
     if gives_up and not is_cancel:
         raise InvalidRequestError("--give-up needs --cancel")
+    if owner:
+        await list_earlier(session, owner, path, at)
+        return 0
     project, _, volume = project.partition("/")
     name = ProjectName(project)
     if volume and (is_cancel or is_forget):

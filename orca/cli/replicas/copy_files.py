@@ -4,6 +4,7 @@ import asyncclick as click
 from asyncclick.shell_completion import CompletionItem
 
 from orca.cli.arguments.name_completion import complete_target
+from orca.cli.arguments.time_option import TimeOrBackup
 from orca.cli.parser_and_dispatch import Session, argument, option, subcommand
 
 
@@ -19,19 +20,32 @@ def _complete(ctx: click.Context, param: click.Parameter, incomplete: str) -> li
     argument("destination", metavar="DESTINATION", shell_complete=_complete),
     option("--archive", "-a", "keeps_owner", is_flag=True, help="Keep the user and group IDs of the files."),
     option("--follow-link", "-L", "follows_link", is_flag=True, help="Follow SOURCE if it is a symbolic link."),
+    option("--at", type=TimeOrBackup(), help="Copy SOURCE as it was at this time or age, or in this backup."),
+    option("--last", "is_last", is_flag=True, help="Copy SOURCE from the last snapshot or backup that has it."),
     more=(
         "One argument is SERVICE:PATH or REPLICA:PATH, and the other a local path, or - for a tar archive on standard "
         "input or output. For a SERVICE, the first ready replica is used. Write a local path with a colon as ./a:b.\n\n"
         "As with docker cp, a directory is copied into DESTINATION if that exists; SOURCE/. copies only its contents. "
-        "Modes, times and links are kept. The image needs no tar or shell. Files outside a volume are lost when the "
-        "replica is replaced."
+        "Modes, times and links are kept. The image needs no tar or shell.\n\n"
+        "With --at or --last, SOURCE is SERVICE:PATH or PROJECT/VOLUME:PATH. The service is not touched, and need not "
+        "run. `orca restore --list SOURCE` shows the versions."
     ),
-    examples=["orca cp web:/etc/nginx ./nginx"],
+    examples=["orca cp web:/etc/nginx ./nginx", "orca cp --last web:/uploads/logo.png ."],
 )
-async def cp_command(session: Session, source: str, destination: str, *, keeps_owner: bool, follows_link: bool) -> None:
-    """Copy files to or from a replica."""
+async def cp_command(
+    session: Session,
+    source: str,
+    destination: str,
+    *,
+    keeps_owner: bool,
+    follows_link: bool,
+    at: int | str | None,
+    is_last: bool,
+) -> None:
+    """Copy files to or from a replica, or from a snapshot or backup."""
     import sys
 
+    from orca.cli.data.earlier_files import copy_earlier
     from orca.cli.output.text_layout import clean
     from orca.client.volumes import TRANSFER_TIMEOUT_S
     from orca.commands.copy.paths import split_location
@@ -50,6 +64,15 @@ async def cp_command(session: Session, source: str, destination: str, *, keeps_o
         )
     if destination == "-" and (console.is_terminal or console.as_json):
         raise InvalidRequestError("cannot write a tar archive to a terminal or as JSON", hint="redirect it to a file")
+    if at is not None or is_last:
+        if (at is not None and is_last) or to_name or follows_link:
+            raise InvalidRequestError(
+                "give one of --at and --last, without --follow-link, and copy to this host",
+                hint="orca cp --at 10m web:/uploads/logo.png .",
+            )
+        await copy_earlier(session, from_name, from_path, to_path, at, keeps_owner=keeps_owner)
+        return
+
     async with session.client() as client:
         replica = resolve_replica(from_name or to_name, (await client.services()).services)
     if replica.runtime is not RuntimeKind.DOCKER:

@@ -5,8 +5,8 @@ import posixpath
 import shutil
 import tarfile
 import tempfile
-from collections.abc import AsyncGenerator
-from contextlib import aclosing
+from collections.abc import AsyncGenerator, AsyncIterator
+from contextlib import AbstractAsyncContextManager, aclosing
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -56,18 +56,14 @@ class Transfer:
     async def download(self, source: str, destination: str | IO[bytes]) -> Copied:
         """Copy `source` from the replica. Raises NotFoundError or InvalidRequestError."""
         path, kind = await self._resolve(source, follows=self.follows_link or names_directory(source))
+        chunks = self.files.read(self.allocation, path)
         if not isinstance(destination, str):
-            return Copied(allocation=self.allocation, path="-", bytes=await self._receive(path, destination))
-        local = await _in_thread(partial(_resolve_local, destination, follows=True))
-        placement = place(source, kind, destination, *local)
-        if not await trio.Path(placement.directory).is_dir():
-            raise NotFoundError(f"cannot copy to {destination}: no such directory {placement.directory}")
+            return Copied(allocation=self.allocation, path="-", bytes=await store_archive(chunks, destination))
+        placement = await local_placement(source, kind, destination)
         with tempfile.TemporaryFile() as archive:
-            size = await self._receive(path, archive)
-            archive.seek(0)
-            unpack = partial(extract, archive, placement, has_root=path != "/", keeps_owner=self.keeps_owner)
-            skipped = await _in_thread(unpack)
-        return Copied(allocation=self.allocation, path=_joined(placement), bytes=size, skipped=tuple(skipped))
+            size = await store_archive(chunks, archive)
+            written, skipped = await unpack(archive, placement, has_root=path != "/", keeps_owner=self.keeps_owner)
+        return Copied(allocation=self.allocation, path=written, bytes=size, skipped=skipped)
 
     async def upload(self, source: str | IO[bytes], destination: str) -> Copied:
         """Copy `source` to the replica. Raises NotFoundError or InvalidRequestError."""
@@ -99,20 +95,6 @@ class Transfer:
             return found.link_target, (await self.files.stat(self.allocation, found.link_target)).kind
         return path, found.kind
 
-    async def _receive(self, path: str, archive: IO[bytes]) -> int:
-        size = 0
-        async with self.files.read(self.allocation, path) as chunks:
-            async for chunk in chunks:
-                try:
-                    size += await _in_thread(archive.write, chunk)
-                except BrokenPipeError:
-                    raise
-                except OSError as error:
-                    raise InvalidRequestError(
-                        f"cannot store the archive: {error.strerror}", hint="free some space, or set TMPDIR"
-                    ) from error
-        return size
-
     def _pack(self, path: str, name: str, archive: IO[bytes]) -> None:
         real = Path(path).parent.resolve() / Path(path).name if name else Path(path).resolve()
         with tarfile.open(fileobj=archive, mode="w") as tar:
@@ -123,6 +105,40 @@ class Transfer:
                     member.name = member.name.removeprefix("./")
                     member.linkname = member.linkname.removeprefix("./") if member.islnk() else member.linkname
                     tar.addfile(member, content)
+
+
+async def local_placement(source: str, kind: ReplicaPathKind, destination: str) -> Placement:
+    """Decide where on this host `source` goes. Raises NotFoundError or InvalidRequestError."""
+    local = await _in_thread(partial(_resolve_local, destination, follows=True))
+    placement = place(source, kind, destination, *local)
+    if not await trio.Path(placement.directory).is_dir():
+        raise NotFoundError(f"cannot copy to {destination}: no such directory {placement.directory}")
+    return placement
+
+
+async def store_archive(download: AbstractAsyncContextManager[AsyncIterator[bytes]], archive: IO[bytes]) -> int:
+    """Write a download into `archive`, and return its size."""
+    size = 0
+    async with download as chunks:
+        async for chunk in chunks:
+            try:
+                size += await _in_thread(archive.write, chunk)
+            except BrokenPipeError:
+                raise
+            except OSError as error:
+                raise InvalidRequestError(
+                    f"cannot store the archive: {error.strerror}", hint="free some space, or set TMPDIR"
+                ) from error
+    return size
+
+
+async def unpack(
+    archive: IO[bytes], placement: Placement, *, has_root: bool, keeps_owner: bool
+) -> tuple[str, tuple[str, ...]]:
+    """Extract a stored archive. Return the path that was written, and the special files that were skipped."""
+    archive.seek(0)
+    skipped = await _in_thread(partial(extract, archive, placement, has_root=has_root, keeps_owner=keeps_owner))
+    return _joined(placement), tuple(skipped)
 
 
 def _resolve_local(text: str, *, follows: bool) -> tuple[str, ReplicaPathKind]:

@@ -69,6 +69,38 @@ def first(node):
     return made
 
 
+def test_deleted_file_is_listed_and_copied_from_backups_while_the_service_runs(node, first, tmp_path):
+    shell(node, "mkdir /media/old; echo kept > /media/old/a; ln /media/old/a /media/z; ln -s a /media/old/link")
+    kept = back_up(node)
+    shell(node, "rm -r /media/old /media/z")
+    back_up(node)
+    containers = node.containers(service="shop/web")
+
+    versions = node.cli("restore", "--list", "web:/media/z").good().out
+    assert "missing" in versions
+    assert kept in versions
+    assert "it last existed at" in versions
+    assert "link -> a" in node.cli("restore", "--list", "shop/media:/old", "--at", kept).good().out
+
+    node.cli("cp", "--last", "web:/media/z", str(tmp_path)).good()
+    node.cli("cp", "--last", "shop/media:/old", str(tmp_path)).good()
+    node.cli("cp", "--at", first, "web:/db", str(tmp_path)).good()
+    assert (tmp_path / "z").read_text() == (tmp_path / "old/link").read_text() == "kept\n"
+    assert (tmp_path / "db/file").read_text() == "first\n"
+
+    assert "is not in backup" in node.cli("cp", "--at", first, "web:/media/z", str(tmp_path)).err
+    assert "no snapshot or backup of shop/media has" in node.cli("cp", "--last", "web:/media/no", str(tmp_path)).err
+    assert "its volumes are at: /db, /media" in node.cli("cp", "--last", "web:/etc/hosts", str(tmp_path)).err
+    assert node.containers(service="shop/web") == containers
+
+
+def test_part_of_another_volume_cannot_be_read_through_its_id(node, first):
+    target = "/v1/projects/shop/earlier-files"
+    version = node.get(f"{target}/backups?name=db&path=/").json()["versions"][0]["id"]
+    assert node.get(f"{target}?name=db&path=/file&version={version}").status == 200
+    assert node.get(f"/v1/projects/other/earlier-files?name=db&path=/file&version={version}").status == 503
+
+
 def test_project_returns_to_a_named_backup_and_back(node, first):
     write(node, "live")
     assert node.cli("restore", "shop", "--at", first).code, "it needs a confirmation"

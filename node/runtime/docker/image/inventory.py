@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Collection, Iterator, Sequence
 from contextlib import asynccontextmanager, contextmanager
 from functools import partial
 from itertools import takewhile
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 from urllib.parse import quote
 
 import msgspec
@@ -31,9 +31,19 @@ from orca.model.ids import ClusterId, NodeId
 from orca.model.image_pin import ImagePin
 from orca.model.image_reference import parse_reference
 
-REMOVAL_TIMEOUT_S: Final = 120.0
+WALK_TIMEOUT_S: Final = 120.0
+"""For the calls in which the engine visits every file of a layer."""
 LIST_RETRIES: Final = 10
 LIST_RETRY_S: Final = 0.1
+
+
+class EngineSpace(NamedTuple):
+    """The bytes that the engine keeps below `root`, apart from volumes and logs."""
+
+    images: int
+    build_cache: int
+    container_files: int
+    root: str
 
 
 class ImageInventory:
@@ -251,11 +261,21 @@ class ImageInventory:
         repository, _, tag = name.rpartition(":")
         await self._call("POST", f"/images/{image_id}/tag", {"repo": repository, "tag": tag})
 
+    async def space(self) -> EngineSpace:
+        """Return what `docker system df` shows."""
+        usage = await self._call("GET", "/system/df")
+        return EngineSpace(
+            images=usage.get("LayersSize") or 0,
+            build_cache=sum(record["Size"] for record in usage.get("BuildCache") or () if not record["Shared"]),
+            container_files=sum(container.get("SizeRw") or 0 for container in usage.get("Containers") or ()),
+            root=(await self._call("GET", "/info"))["DockerRootDir"],
+        )
+
     async def _call(
         self, method: str, path: str, query: dict[str, str] | None = None, *, tolerate: tuple[int, ...] = ()
     ) -> Any:
         """Return the decoded response; None if it is empty or has a status in `tolerate`."""
-        timeout_s = REMOVAL_TIMEOUT_S if method == "DELETE" else QUERY_TIMEOUT_S
+        timeout_s = WALK_TIMEOUT_S if method == "DELETE" or path == "/system/df" else QUERY_TIMEOUT_S
         target, body = self._engine.target(path, query), b"" if method == "POST" else None
         try:
             with deadline(timeout_s, f"Docker did not respond to {method} {path}"):

@@ -1,6 +1,7 @@
 """Every endpoint and query class of a node, on top of the in-memory fake."""
 
 from functools import partial
+from types import SimpleNamespace
 
 from node.alerts.alert_details import AlertDetails
 from node.alerts.diagnosis.cluster_reader import ClusterReader
@@ -25,6 +26,7 @@ from node.api.routing import routes_of
 from node.app_data.endpoints.backup_repository import RepositoryEndpoints
 from node.app_data.endpoints.backups import BackupEndpoints
 from node.app_data.endpoints.compose_projects import ComposeProjectEndpoints
+from node.app_data.endpoints.earlier_files import EarlierFileEndpoints
 from node.app_data.endpoints.switchover import SwitchoverEndpoints
 from node.app_data.endpoints.volume_backups import VolumeEndpoints
 from node.app_data.endpoints.volumes import VolumeAdminEndpoints
@@ -71,6 +73,7 @@ from node.services.endpoints.webhooks import WebhookEndpoints
 from node.services.previews.cloning import ProjectCloner
 from node.services.restores.operations import RestoreOperations
 from node.workloads.cluster_logs_exec import ClusterReplicas
+from node.workloads.endpoints.disk import DiskEndpoints
 from node.workloads.endpoints.exec import ExecEndpoints
 from node.workloads.endpoints.files import FileEndpoints
 from node.workloads.endpoints.logs_stats import LogsStatsEndpoints
@@ -166,6 +169,7 @@ class Endpoints:
         )
         self.routes = routes_of(
             FileEndpoints(replicas, None),
+            DiskEndpoints(SimpleNamespace(node="n-1")),
             ServiceBlobEndpoints(fake, None),
             GossipEndpoints(fake.membership, fake, dict),
             QuorumEndpoints(fake, fake),
@@ -181,6 +185,13 @@ class Endpoints:
             SwitchoverEndpoints(fake.admitted.proposer, ObservedTable(), fake.admitted.situation),
             UpdateProgressEndpoints(lambda: fake.admitted.state),
             RestoreEndpoints(restores, lambda: None),
+            EarlierFileEndpoints(
+                node="n-1",
+                state=lambda: fake.admitted.state,
+                snapshots=None,
+                backups=None,
+                repository_reader=lambda: None,
+            ),
             DashboardEndpoints(sessions or Sessions(lambda: 0.0)),
             PublicAddressEndpoints(PublicAddressOperations(fake.admitted.proposer, fake, None, {}), fake.secrets),
             RouteEndpoints(fake, fake),
