@@ -230,7 +230,7 @@ class Network:
         if self._forwarding is not None and (failure := self._forwarding.failure):
             faults.append(NetworkLimit(problem=f"Orca cannot write its firewall rules: {failure}", fix=_IPTABLES_FIX))
         if failure := self._mirror.failure:
-            problem = f"its published ports are closed, because Orca cannot apply its firewall to them: {failure}"
+            problem = f"its published ports are closed, because its firewall cannot be applied: {failure}"
             faults.append(NetworkLimit(problem=problem, fix=_MIRROR_FIX))
         return faults
 

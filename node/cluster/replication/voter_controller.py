@@ -97,7 +97,8 @@ class VoterController:
     async def _change_group(self) -> bool:
         """Apply the next change, if any. Return whether the group is stable."""
         peers = self._peers()
-        change = self._policy.next_change(peers)
+        relief = self._policy.relief_of_blind_leader(peers, self._progress().values(), self._clock.now())
+        change = relief or self._policy.next_change(peers)
         if change is None:
             is_witness = any(peer.is_witness and peer.node == self._node for peer in peers)
             return not is_witness and not any(_is_in_transition(peer) for peer in peers)

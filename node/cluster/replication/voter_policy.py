@@ -5,8 +5,9 @@ from typing import Final
 
 from consensus.log_store_interface import Membership
 from consensus.raft import AddLearner, MembershipChange, PeerProgress, Promote, Remove
+from consensus.raft.quorum import quorum_size
 from consensus.state.records import NodeRecord
-from consensus.subgroup import Change, ChangeKind, Peer, SubgroupConfig, next_change
+from consensus.subgroup import Change, ChangeKind, Peer, RaftRole, SubgroupConfig, next_change
 from node.cluster.membership.gossip_node_types import GossipNode
 from node.cluster.replication.voter_candidates import make_peers
 from orca.model.ids import NodeId
@@ -22,6 +23,9 @@ Its disk has failed or hangs, or its mesh port is blocked. A busy disk may cause
 """
 COOLDOWN_S: Final = 600.0
 """Cooldown before a member that was removed for silence is eligible again."""
+BLIND_S: Final = 3.0
+"""Gossip may take this long to learn of a voter that responds to the leader again."""
+RESPONDS_S: Final = 1.0
 _MEMBERSHIP_CHANGES: Final[Mapping[ChangeKind, type[AddLearner | Promote | Remove]]] = {
     ChangeKind.ADD_LEARNER: AddLearner,
     ChangeKind.PROMOTE: Promote,
@@ -51,10 +55,16 @@ class VoterPolicy:
         self._excused: dict[NodeId, Instant] = {}
         self._silent_for_s: dict[NodeId, float] = {}
         self._unfit: dict[NodeId, Instant] = {}
+        self._blind_since: Instant | None = None
+        self._handed_over_at: Instant | None = None
 
     def track_leadership(self, *, is_leader: bool, now: Instant) -> bool:
         """Return whether this node may change the group: not on its first pass as leader, with a stale view."""
         led, self._leads = self._leads, is_leader
+        if led and not is_leader and self._blind_since is not None:
+            self._handed_over_at = now
+        if is_leader != led:
+            self._blind_since = None
         if is_leader and not led:
             self._looks_since = now
             self._learners_since.clear()
@@ -93,6 +103,32 @@ class VoterPolicy:
             silent_for_s=self._silent_for_s,
             unfit={*self._unfit, *unfit},
             undialable=undialable,
+        )
+
+    def relief_of_blind_leader(
+        self, peers: list[Peer], progress: Collection[PeerProgress], now: Instant
+    ) -> Change | None:
+        """Return a handover if a quorum responds to this leader, but gossip has given those voters up.
+
+        Its own gossip is then probably what fails. It would take every other node for dead, and nobody could replace
+        it as the owner of its data. If gossip fails everywhere, the cooldown keeps the leadership from circling.
+        """
+        voters = [peer for peer in peers if peer.seat is RaftRole.VOTER]
+        responding = {one.node for one in progress if now - one.contact_at <= RESPONDS_S}
+        unseen = [peer for peer in voters if peer.node in responding and not (peer.is_alive or peer.is_silent)]
+        seen = sum(peer.is_alive for peer in voters)
+        if not seen < quorum_size(len(voters)) <= seen + len(unseen):
+            self._blind_since = None
+            return None
+
+        if self._blind_since is None:
+            self._blind_since = now
+        is_cooling = self._handed_over_at is not None and now - self._handed_over_at < COOLDOWN_S
+        if is_cooling or now - self._blind_since < BLIND_S:
+            return None
+        heir = min(unseen, key=lambda peer: (not peer.has_caught_up, peer.is_witness, peer.node))
+        return Change(
+            kind=ChangeKind.HAND_OVER, node=heir.node, reason="gossip fails between the leader and the others"
         )
 
     def next_change(self, peers: list[Peer]) -> Change | None:

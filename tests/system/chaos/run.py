@@ -187,6 +187,12 @@ class Run:
             if self._streams:
                 self._streams.start()
 
+    def move_owner_to_leader(self):
+        leader = self._cluster.leader()
+        if self._operator.homes[PRESS] is not leader:
+            self._cluster.orca("switchover", f"{PRESS}/", "--to", leader.name)
+            self._converge()
+
     def move_primary_to_owner(self):
         homes = self._operator.homes
         if homes[REPLICATED] is not homes[PRESS]:

@@ -24,6 +24,12 @@ def test_dump_on_slow_disks_moves_nothing_and_fails_no_write(run):
     run.dump()
 
 
+def test_writes_resume_when_gossip_fails_on_an_owner_that_also_leads(run):
+    run.move_owner_to_leader()
+    run.move_primary_to_owner()
+    run.play_episode(Episode((Step("late_gossip", PRESS, "dropped"), Step("resumes", PRESS)), hold_s=0))
+
+
 @pytest.mark.parametrize(("kind", "variant"), first_only(SICKNESSES, len(dict(SICKNESSES))))
 def test_writes_resume_without_a_command_and_none_is_lost(run, kind, variant):
     run.move_primary_to_owner()
