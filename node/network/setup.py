@@ -185,7 +185,7 @@ class Network:
             await self._forwarding.prepare_start(project)
 
     async def prepare_run(self) -> None:
-        """Return once the output of a container that starts now is held, and its ports are filtered. Raises OrcaError."""
+        """Return once a container that starts now has its output held and its ports filtered. Raises OrcaError."""
         await self._mirror.prepare_run()
         if self.packet_hold is not None:
             await self.packet_hold.prepare_run()

@@ -46,7 +46,7 @@ class VoterController:
         peers = self._policy.peers(
             replica.state.nodes, self._seen(), machine.membership, machine.progress(), loads, now
         )
-        change = self._policy.next_change(peers)
+        change = self._policy.relief_of_blind_leader(peers, machine.progress(), now) or self._policy.next_change(peers)
         if change is None:
             return
         asked = membership_change_of(change)

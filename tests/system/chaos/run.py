@@ -43,6 +43,8 @@ from tests.system.chaos.schedule import (
     SLOWNESSES,
     UPDATES,
     UPDATING,
+    Episode,
+    Step,
     episodes,
 )
 from tests.system.chaos.streams import Streams
@@ -188,10 +190,10 @@ class Run:
                 self._streams.start()
 
     def move_owner_to_leader(self):
-        leader = self._cluster.leader()
-        if self._operator.homes[PRESS] is not leader:
-            self._cluster.orca("switchover", f"{PRESS}/", "--to", leader.name)
-            self._converge()
+        hosts = self._cluster.hosts
+        distance = (hosts.index(self._cluster.leader()) - hosts.index(self._operator.homes[PRESS])) % len(hosts)
+        if distance:
+            self.play_episode(Episode((Step("switch_over", PRESS, host=distance),), hold_s=0))
 
     def move_primary_to_owner(self):
         homes = self._operator.homes
