@@ -86,8 +86,8 @@ def test_deleted_file_is_copied_from_a_snapshot_through_a_node_that_is_not_the_o
     other = cluster.others(owner)[0]
     run_in(cluster, "gallery/app", "mkdir /data/album; head -c 3000000 /dev/urandom >/data/album/photo")
     digest = run_in(cluster, "gallery/app", "sha256sum </data/album/photo")
-    cluster.orca("restart", "gallery/app")  # the snapshot from before a release is never thinned out
     wait_for(lambda: other.orca("restore", "--list", "gallery/app:/data/album/photo").code == 0, "a snapshot has it")
+    pause(10)  # the history keeps one snapshot of each such period
     run_in(cluster, "gallery/app", "rm -r /data/album")
 
     wait_for(

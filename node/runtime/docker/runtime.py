@@ -512,7 +512,8 @@ class DockerRuntime:
             if self._names is not None and self._networks.allow_discovery(names):
                 spec = workload.spec
                 body["HostConfig"].update(resolver_body(await self._names.resolving(spec.project, spec.networks), spec))
-                mount_file = partial(self._resolv_conf.mount, is_isolated=is_isolated(spec))
+                silent_server = await self._networks.last_address(names[0]) if is_isolated(spec) and names else ""
+                mount_file = partial(self._resolv_conf.mount, silent_server=silent_server)
                 await trio.to_thread.run_sync(mount_file, workload.allocation, body["HostConfig"])
             if self._cluster_network is not None:
                 await self._cluster_network.prepare_start(workload.spec.project)

@@ -8,6 +8,7 @@ from collections import Counter
 from collections.abc import AsyncGenerator, Awaitable, Callable, Collection
 from contextlib import asynccontextmanager, suppress
 from functools import partial
+from ipaddress import ip_network
 from typing import TYPE_CHECKING, Any, Final
 
 import trio
@@ -133,6 +134,12 @@ class Networks:
             return None
         pools = (pool for one in listed for pool in (one.get("IPAM") or {}).get("Config") or ())
         return await self.subnet_source(name, [pool["Subnet"] for pool in pools if pool.get("Subnet")])
+
+    async def last_address(self, name: str) -> str:
+        """Return the IPv4 address that a network gives out last; empty if it has none. Raises DockerApiError."""
+        network = await self._calls.query("networks", lambda client: client.inspect_network(name))
+        subnets = (ip_network(pool["Subnet"]) for pool in network["IPAM"].get("Config") or () if pool.get("Subnet"))
+        return next((str(subnet[-2]) for subnet in subnets if subnet.version == 4), "")
 
     async def remove_unused(self, names: tuple[str, ...]) -> None:
         """Remove the networks in `names` that have no containers, on a best-effort basis."""

@@ -5,6 +5,10 @@ that option it passes on no bare name. So the option is only in this file, which
 
 On internal networks, such as those of a preview, Debian 12's Docker passes on no name at all. There, the file lists
 this node after Docker, so that a client can reach the services on other hosts.
+
+Newer engines give such a container no gateway, and it gets its route to this node a moment after its start. A lookup
+in that moment would fail at once. So the last server is an unused address beside the container: the client waits for
+that, and then tries the whole list again.
 """
 
 import contextlib
@@ -29,10 +33,13 @@ class ResolvConfFiles:
         self._directory = None if directory is None else directory.absolute()
         self._is_usable = not _SELINUX.exists()  # the file would lack the container's label
 
-    def mount(self, allocation: AllocationId, host: dict[str, Any], *, is_isolated: bool = False) -> None:
-        """Move `ndots` from the host configuration `host` to a mounted file, unless that is impossible."""
+    def mount(self, allocation: AllocationId, host: dict[str, Any], *, silent_server: str = "") -> None:
+        """Move `ndots` from the host configuration `host` to a mounted file, unless that is impossible.
+
+        Only a container on internal networks has a `silent_server`.
+        """
         options = host.get("DnsOptions", ())
-        next_servers = host.get("Dns", ())[:1] if is_isolated else ()
+        next_servers = (*host["Dns"][:1], silent_server) if silent_server and host.get("Dns") else ()
         if not (options or next_servers):
             return
         binds = (one.split(":")[1] for one in host.get("Binds", ()))

@@ -55,5 +55,7 @@ async def test_file_system_inside_a_bind_is_read_only_too(tmp_path, monkeypatch)
 
 
 def test_client_on_internal_networks_asks_the_node_when_docker_passes_on_no_name(tmp_path):
-    ResolvConfFiles(tmp_path).mount("a1", {"Mounts": [], "Dns": ["198.18.0.1", "192.0.2.53"]}, is_isolated=True)
-    assert (tmp_path / "a1").read_text() == "nameserver 127.0.0.11\nnameserver 198.18.0.1\n"
+    ResolvConfFiles(tmp_path).mount(
+        "a1", {"Mounts": [], "Dns": ["198.18.0.1", "192.0.2.53"]}, silent_server="10.0.0.254"
+    )
+    assert (tmp_path / "a1").read_text() == "nameserver 127.0.0.11\nnameserver 198.18.0.1\nnameserver 10.0.0.254\n"
