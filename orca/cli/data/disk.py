@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 @subcommand(
     "disk",
-    argument("node", metavar="[NODE]", required=False, shell_complete=complete_member),
+    argument("name", metavar="[NODE]", required=False, shell_complete=complete_member),
     more=(
         "Lists the pool's reserve, volumes, history, data that was set aside, images, the build cache and logs, each "
         "with the way to free it. What takes more than a minute to measure is shown as ?. The size of a history is an "
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     ),
     examples=["orca disk", "orca disk n2"],
 )
-async def disk_command(session: Session, node: str | None) -> int:
+async def disk_command(session: Session, name: str | None) -> int:
     """Show what uses the disk of each node."""
     import trio
 
@@ -32,18 +32,18 @@ async def disk_command(session: Session, node: str | None) -> int:
 
     async with session.client() as client:
         members = (await client.nodes()).members
-    wanted = [one for one in members if not one.state.is_for_good and node in {None, one.name, one.id}]
+    wanted = [one for one in members if not one.state.is_for_good and name in {None, one.name, one.id}]
     if not wanted:
-        raise NotFoundError(f"no such node {node!r}", hint="see orca nodes")
+        raise NotFoundError(f"no such node {name!r}", hint="see orca nodes")
     replies: list[DiskReply] = []
     failures: dict[str, str] = {}
 
-    async def ask(node_id: NodeId, name: str) -> None:
+    async def ask(node_id: NodeId, node_name: str) -> None:
         try:
             async with session.client(timeout_s=DISK_TIMEOUT_S) as client:
                 replies.append(await client.about_volumes.disk(node_id))
         except OrcaError as error:
-            failures[name] = error.message
+            failures[node_name] = error.message
 
     async with trio.open_nursery() as nursery:
         for member in wanted:
@@ -56,8 +56,8 @@ async def disk_command(session: Session, node: str | None) -> int:
     else:
         for reply in replies:
             _show(reply, session.console)
-        for name, failure in sorted(failures.items()):
-            session.console.problem(clean(f"cannot measure {name}: {failure}"), "red")
+        for node_name, failure in sorted(failures.items()):
+            session.console.problem(clean(f"cannot measure {node_name}: {failure}"), "red")
     return 1 if failures else 0
 
 

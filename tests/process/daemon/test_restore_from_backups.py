@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.daemon import running_node
-from tests.support.images import WEB_IMAGE, docker
+from tests.support.images import WEB_IMAGE, docker, ensure_image
 from tests.support.waiting import until
 
 pytestmark = [
@@ -49,6 +49,7 @@ def back_up(node):
 
 @pytest.fixture(scope="module")
 def node():
+    ensure_image()
     with running_node() as running:
         running.cli("deploy", running.file("compose.yaml", COMPOSE)).good()
         yield running

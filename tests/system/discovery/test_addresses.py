@@ -10,6 +10,7 @@ import dnslib
 import pytest
 
 from node.network.iptables.engine_rules import read_engine_rules
+from tests.support.service_files import worker
 from tests.support.waiting import PATIENCE_S, pause, until
 from tests.system.echo_service import PORT, Client, echo, echoes, start, wait_until_adopted
 
@@ -161,6 +162,17 @@ def test_rules_return_after_a_firewall_reload(host, client):
     host.network.run("iptables", "-D", *restriction)  # which fails unless it is back too
     assert host.container_ids() == containers
     host.docker("network", "rm", host.docker("network", "create", "after-reload").strip())
+
+
+def test_first_call_from_an_internal_network_reaches_another_host(host):
+    """A migration in a preview gets no second attempt."""
+    back = "networks = { back = { internal = true } }"
+    host.deploy(echo("far", "far", node="n2", more=back), "--project", "first")
+    script = "busybox nc far 7000 </dev/null || echo failed; exec sleep 1000"
+    host.deploy(worker("caller", script, more=f'{back}\n[service.placement]\nnode = "n1"'), "--project", "first")
+
+    said = until(lambda: host.orca("logs", "first/caller").out, "the caller has tried")
+    assert "| far " in said
 
 
 def test_every_name_crosses_hosts_and_an_internal_network_reaches_nothing_else(hosts, host):
