@@ -1,4 +1,4 @@
-"""Find the volume that has a path of a service. No I/O."""
+"""Find the volume that has a path of a service. Never blocks."""
 
 from pathlib import PurePosixPath
 from typing import NamedTuple

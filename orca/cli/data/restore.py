@@ -80,15 +80,12 @@ async def restore_command(  # noqa: PLR0913 - one for each option
     from orca.cli.data.earlier_files import list_earlier
     from orca.cli.data.restore_output import show_snapshots
     from orca.client.restores import RestoreClient
-    from orca.commands.copy.paths import split_location
     from orca.errors import InvalidRequestError
     from orca.model.ids import ProjectName
     from orca.model.restore import RestoreRequest
     from orca.model.units import WallMs
 
-    owner, path = split_location(project)
-    if owner and not is_list:
-        raise InvalidRequestError("a path can only be listed, with --list", hint="copy it with `orca cp --at TIME`")
+    owner, path = _split_path(project, is_list=is_list)
     if sum((at is not None and not owner, before_release is not None, is_undo, is_list, is_cancel, is_forget)) != 1:
         raise InvalidRequestError(
             "give exactly one of --at, --before-deploy, --undo, --list, --cancel and --forget",
@@ -127,6 +124,17 @@ async def restore_command(  # noqa: PLR0913 - one for each option
         )
         status = await _begin(session, client, name, request, is_dry_run=is_dry_run, is_sure=is_sure)
         return 0 if status is None else await _follow(session, client, name, status, volume, is_detached=is_detached)
+
+
+def _split_path(text: str, *, is_list: bool) -> tuple[str, str]:
+    """Return the service or volume and the path of `NAME:PATH`. The former is empty for any other text."""
+    from orca.commands.copy.paths import split_location
+    from orca.errors import InvalidRequestError
+
+    owner, path = split_location(text)
+    if owner and not is_list:
+        raise InvalidRequestError("a path can only be listed, with --list", hint="copy it with `orca cp --at TIME`")
+    return owner, path
 
 
 async def _begin(

@@ -18,9 +18,13 @@ def test_table_has_what_each_folder_declares():
     assert published == {app.title: table.declared(app) for app in APPS}
 
 
-def test_app_has_a_setting_exactly_if_it_loses_writes():
+def test_app_that_loses_writes_has_a_setting_or_says_why_none_helps():
     for app in APPS:
-        assert (app.loses in table.KINDS_OF_LOSS) if app.setting else (app.loses == ""), app.title
+        if app.loses:
+            assert app.loses in table.KINDS_OF_LOSS, app.title
+            assert app.setting or (app.loses_by_chance and app.note), app.title
+        else:
+            assert not app.setting, app.title
 
 
 def test_every_app_is_in_one_group_and_has_a_port_of_its_own():

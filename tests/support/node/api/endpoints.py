@@ -138,6 +138,13 @@ def service_endpoints(fake, registries, firing):
     )
 
 
+def storage_endpoints(fake):
+    earlier_files = EarlierFileEndpoints(
+        node="n-1", state=lambda: fake.admitted.state, snapshots=None, backups=None, repository_reader=lambda: None
+    )
+    return VolumeEndpoints(fake.volumes, fake), earlier_files, DiskEndpoints(SimpleNamespace(node="n-1"))
+
+
 class Endpoints:
     """The fake stands in for the state reader, the proposer and the service and replica classes."""
 
@@ -169,7 +176,6 @@ class Endpoints:
         )
         self.routes = routes_of(
             FileEndpoints(replicas, None),
-            DiskEndpoints(SimpleNamespace(node="n-1")),
             ServiceBlobEndpoints(fake, None),
             GossipEndpoints(fake.membership, fake, dict),
             QuorumEndpoints(fake, fake),
@@ -180,18 +186,11 @@ class Endpoints:
             SsoEndpoints(SingleSignOn(fake.admitted.proposer, fake, None, None), fake.secrets, fake.tokens),
             BackupEndpoints(fake.backups, fake.secrets),
             RepositoryEndpoints(no_repository(fake)),
-            VolumeEndpoints(fake.volumes, fake),
             VolumeAdminEndpoints(fake.admitted.volume_operations),
             SwitchoverEndpoints(fake.admitted.proposer, ObservedTable(), fake.admitted.situation),
             UpdateProgressEndpoints(lambda: fake.admitted.state),
             RestoreEndpoints(restores, lambda: None),
-            EarlierFileEndpoints(
-                node="n-1",
-                state=lambda: fake.admitted.state,
-                snapshots=None,
-                backups=None,
-                repository_reader=lambda: None,
-            ),
+            *storage_endpoints(fake),
             DashboardEndpoints(sessions or Sessions(lambda: 0.0)),
             PublicAddressEndpoints(PublicAddressOperations(fake.admitted.proposer, fake, None, {}), fake.secrets),
             RouteEndpoints(fake, fake),

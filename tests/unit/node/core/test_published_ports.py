@@ -3,9 +3,16 @@
 import pytest
 from msgspec.structs import replace
 
+from consensus.state.commands import ReserveVolumes
 from node.core.published_ports import public_port_findings, public_ports
 from orca.model.spec import PortSpec, WasmModule
 from tests.support.consensus.desired_state import Cluster, make_spec
+
+
+def adopting(*numbers):
+    cluster = Cluster()
+    cluster.apply(ReserveVolumes(at_ms=1, reservations=(), open_ports={"default/web": numbers}))
+    return cluster
 
 
 @pytest.mark.parametrize(
@@ -14,12 +21,14 @@ from tests.support.consensus.desired_state import Cluster, make_spec
 )
 def test_every_address_but_loopback_is_public_and_only_for_containers(address, is_public):
     spec = make_spec(ports=(PortSpec(port=80), PortSpec(port=80, host_port=8080, host_ip=address)))
-    assert [one.host_port for one in public_ports(spec)] == [8080] * is_public
-    assert not public_ports(replace(spec, source=WasmModule(module="sha256:a")))
+    cluster = adopting(8080)
+    assert [one.host_port for one in public_ports(cluster.state, spec)] == [8080] * is_public
+    assert not public_ports(cluster.state, replace(spec, source=WasmModule(module="sha256:a")))
+    assert not public_ports(Cluster().state, spec), "a new port obeys the firewall"
 
 
 def test_doctor_names_the_ports_until_the_service_is_stopped():
-    cluster = Cluster()
+    cluster = adopting(*range(1, 13))
     cluster.put(make_spec(ports=tuple(PortSpec(port=80, host_port=n, host_ip="::") for n in range(1, 13))))
     (finding,) = public_port_findings(cluster.state)
     assert "[::]:10/tcp and 2 more" in finding.message

@@ -156,7 +156,7 @@ def test_missing_data_of_a_project_with_a_history_names_the_restore():
 @pytest.mark.parametrize(
     ("image", "advice"),
     [
-        ("docker.io/library/eclipse-mosquitto:2", "`autosave_interval 1`"),
+        ("example/mosquitto:2", "use the makers' image"),
         ("mirror.example:5000/mongo@sha256:" + "0" * 64, "`journal=true`"),
         ("nodered/node-red", "outside its volumes"),
         ("example/mongo-express:1", "-p shop-check --data-from shop"),
@@ -171,7 +171,7 @@ def test_first_deploy_with_failover_says_what_is_kept_and_later_ones_do_not(imag
 
 
 def test_restore_of_an_app_that_saves_late_warns():
-    for image, count in (("eclipse-mosquitto:2", 1), ("web:1", 0)):
+    for image, count in (("mongo:8", 1), ("web:1", 0)):
         state = FailoverWorld.running(app(image=image), schema=SCHEMA).state
         warnings = list(review_goals(state, {"shop/web": ServiceGoal(revision=1, is_running=True)}, []))
-        assert ["autosave_interval" in warning for warning in warnings] == [True] * count
+        assert ["journal=true" in warning for warning in warnings] == [True] * count
