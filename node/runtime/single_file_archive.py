@@ -12,6 +12,7 @@ from typing import IO, Final
 
 import trio
 
+from node.runtime.sqlite_log import SQLITE_MAGIC, committed_pages
 from node.runtime.volume_tar_validation import CHUNK_BYTES, FILES, entries
 from orca import safe_paths
 from orca.atomic_files import replacing, sync_directory
@@ -21,8 +22,17 @@ SINGLE_FILE: Final = f"{FILES}/{SINGLE_FILE_NAME}"
 _BATCH_BYTES: Final = 16 * CHUNK_BYTES
 
 
-async def archive_of_file(path: Path) -> AsyncGenerator[bytes]:
-    """Yield a tar of the file at `path`, which has no links. An unchanged file gives the same bytes."""
+async def is_sqlite_file(path: Path) -> bool:
+    """Return whether the file at `path`, which has no links, is a SQLite database."""
+    with await trio.to_thread.run_sync(_open, path) as file:
+        return await trio.to_thread.run_sync(file.read, len(SQLITE_MAGIC)) == SQLITE_MAGIC
+
+
+async def archive_of_file(path: Path, sqlite_log: IO[bytes] | None = None) -> AsyncGenerator[bytes]:
+    """Yield a tar of the file at `path`, which has no links. An unchanged file gives the same bytes.
+
+    It includes the transactions that are only in `sqlite_log` so far.
+    """
     with await trio.to_thread.run_sync(_open, path) as file:
         status = os.fstat(file.fileno())
         if not stat.S_ISREG(status.st_mode):
@@ -33,13 +43,19 @@ async def archive_of_file(path: Path) -> AsyncGenerator[bytes]:
         entry = tarfile.TarInfo(SINGLE_FILE).replace(
             mode=stat.S_IMODE(status.st_mode), uid=status.st_uid, gid=status.st_gid, mtime=int(status.st_mtime)
         )
-        entry.size = status.st_size
+        newer = (
+            None if sqlite_log is None else await trio.to_thread.run_sync(committed_pages, sqlite_log, status.st_size)
+        )
+        entry.size = status.st_size if newer is None else newer.size_bytes
         yield directory.tobuf() + entry.tobuf()
 
         # A file that shrinks meanwhile leaves the archive cut off, and the reader tries again.
         bytes_left = entry.size
         while bytes_left:
-            chunk = await trio.to_thread.run_sync(file.read, min(bytes_left, _BATCH_BYTES))
+            length = min(bytes_left, _BATCH_BYTES)
+            chunk = await trio.to_thread.run_sync(file.read, length)
+            if newer is not None:
+                chunk = await trio.to_thread.run_sync(newer.applied_to, chunk, entry.size - bytes_left, length)
             if not chunk:
                 return
             bytes_left -= len(chunk)

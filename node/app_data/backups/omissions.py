@@ -29,8 +29,6 @@ class Servers:
 def omissions(summary: TarSummary, servers: Servers) -> list[str]:
     """Return one phrase for each kind of data that a restore would not bring back."""
     found = [*_postgres(summary, servers), *_mysql(summary), *_mongo(summary, servers), *_redis(summary, servers)]
-    if summary.is_single_file and summary.has_sqlite_wal:
-        found.append("the newest rows of SQLite, whose `-wal` file stays in the container; mount a directory instead")
     outside = [
         f"{shown_path(name)} -> {printable(target)}"
         for name, target in sorted(summary.links.items())

@@ -6,10 +6,10 @@ import tarfile
 from dataclasses import dataclass, field
 from typing import Final
 
+from node.runtime.sqlite_log import SQLITE_MAGIC
 from orca.model.backup import SINGLE_FILE_NAME
 
 HEAD_BYTES: Final = 20
-SQLITE_MAGIC: Final = b"SQLite format 3\0"
 _FRM_MAGIC, _FRM_MEMORY = b"\xfe\x01", b"\x06"
 _UNSAFE_TABLES: Final = (".MYI", ".MAI", ".ARZ", ".CSM")
 _SYSTEM_SCHEMAS: Final = frozenset({"mysql", "sys", "performance_schema"})
@@ -25,8 +25,6 @@ class Database(enum.Enum):
     SQLITE = "SQLite"
 
 
-_SQLITE_WAL: Final = b"\x02"
-"""The version of the file format, in the header of a database that has a write-ahead log."""
 _DIRECTORY_MARKS: Final = {
     "/global/pg_control": Database.POSTGRES,
     "/ibdata1": Database.MYSQL,
@@ -58,8 +56,6 @@ class TarSummary:
     """InnoDB tables with a DATA DIRECTORY of their own."""
     is_single_file: bool = False
     """Whether the volume is a file that is mounted by itself."""
-    has_sqlite_wal: bool = False
-    """Whether a SQLite database has its newest rows in a write-ahead log beside it."""
     has_crash_unsafe_tables: bool = False
     redis_saved_at_s: dict[str, int] = field(default_factory=dict)
     """The times of Redis's dumps. Its other files in `databases` are append-only files."""
@@ -76,7 +72,6 @@ class TarSummary:
                     self.databases[entry.name.removesuffix(suffix)] = kind
             if head.startswith(SQLITE_MAGIC):
                 self.databases[entry.name] = Database.SQLITE
-                self.has_sqlite_wal |= head[18:19] == _SQLITE_WAL
             self._add_server_file(entry.name, head)
             self._add_redis_file(entry, head)
 

@@ -11,15 +11,13 @@ import shutil
 import stat
 from contextlib import suppress
 from pathlib import Path
-from typing import Final
 
-from node.app_data.backups.tar_summary import SQLITE_MAGIC
 from node.core.file_watch import FileWatch, Use
 from node.core.system_calls import open_without_mounts
+from node.runtime.sqlite_log import LOG_SUFFIXES, SQLITE_MAGIC
 from orca import safe_paths
 from orca.safe_paths import Directory
 
-_SQLITE_SUFFIXES: Final = ("-wal", "-shm", "-journal")
 """The host may have opened a database of the release. Its new journal would corrupt the earlier database."""
 
 
@@ -112,7 +110,7 @@ class HostWrites:
             path = file.relative_to(self._place if file.is_relative_to(self._place) else "/")
 
             is_released_lock = is_deleted and status.st_size == 0
-            if not is_released_lock and not path.name.endswith(_SQLITE_SUFFIXES):
+            if not is_released_lock and not path.name.endswith(LOG_SUFFIXES):
                 files[path] = descriptor
         return files
 

@@ -11,7 +11,8 @@ from typing import Final
 import trio
 
 from node.app_data.backups.repository.integrity_report import CHECK_S
-from node.app_data.backups.tar_summary import SQLITE_MAGIC, printable
+from node.app_data.backups.tar_summary import printable
+from node.runtime.sqlite_log import SQLITE_MAGIC
 from node.workloads.inspection.servers import DESCRIBE_S, parse_description, with_verdict
 from node.workloads.inspection.top_directories import top_directories
 from orca import safe_paths

@@ -16,11 +16,13 @@ from node.workloads.own_files import layers
 from node.workloads.own_files.offers import Offer, Offers
 from node.workloads.own_files.parcels import Parcels
 from node.workloads.own_files.policy import Parcel, nodes_to_ask, running_predecessors
+from node.workloads.own_files.stale_logs import restored_targets, retire_logs
 from node.workloads.own_files.transfer import Transfer
 from orca.errors import NodeUnreachableError, NotAvailableError, OrcaError
 from orca.model.allocation import Allocation, DesiredStatus
 from orca.model.event import EventKind, Severity
 from orca.model.ids import AllocationId, NodeId, display_name
+from orca.model.spec import ServiceSpec
 
 _POLL_S: Final = 0.1
 _PATIENCE_S: Final = 10.0
@@ -118,13 +120,15 @@ class Inheritance:
             return
         node, parcel = found
         await self._transfer.fetch(node, parcel)
-        await self._install(parcel, layer)
+        await self._install(parcel, layer, self._state().spec_of(replica))
 
-    async def _install(self, parcel: Parcel, layer: Path) -> None:
+    async def _install(self, parcel: Parcel, layer: Path, spec: ServiceSpec) -> None:
         name = parcel.replica.id
         async with self._parcels.lock(name):
             if self._parcels.get(name) is None:
                 raise NotAvailableError("another replica has just taken them")
+            for target in restored_targets(self._state(), spec, parcel.replica):
+                await trio.to_thread.run_sync(retire_logs, self._parcels.files_of(name), target)
             await layers.replace_layer(layer, self._parcels.files_of(name))
             if parcel.has_data:
                 await layers.flush(layer)

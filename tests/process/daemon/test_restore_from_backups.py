@@ -2,6 +2,8 @@
 
 import os
 import shutil
+import sqlite3
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -24,6 +26,15 @@ services:
     command: [sleep, "1000"]
     stop_signal: SIGKILL
     volumes: ["db:/db", "media:/media"]
+"""
+LEDGER = f"""
+name: ledger
+services:
+  web:
+    image: {WEB_IMAGE}
+    command: [sleep, "1000"]
+    stop_signal: SIGKILL
+    volumes: ["{{path}}:/app.db"]
 """
 
 
@@ -129,6 +140,31 @@ def test_restore_of_an_emptied_volume_can_be_undone(node, first):
     assert shell(node, "cat /media/file") == "first\n"
     restore(node, "shop", "--undo").good()
     assert shell(node, "ls /media") == ""
+
+
+@pytest.mark.usefixtures("first")
+def test_sqlite_file_that_is_mounted_by_itself_is_backed_up_with_its_log_and_restored_without_a_later_one(
+    node, tmp_path
+):
+    mounted = node.directory / "app.db"
+    with closing(sqlite3.connect(tmp_path / "app.db", isolation_level=None)) as database:
+        database.executescript(
+            "pragma journal_mode = wal; create table rows (text); insert into rows values ('logged')"
+        )
+        shutil.copy(tmp_path / "app.db", mounted)
+        node.cli("deploy", node.file("ledger.yaml", LEDGER.format(path=mounted))).good()
+        (container,) = node.containers(service="ledger/web")
+        docker("cp", str(tmp_path / "app.db-wal"), f"{container}:/app.db-wal")
+    until(lambda: "ledger/" in node.cli("volume", "ls").out, "the file is recorded")
+    made = back_up(node)
+
+    restore(node, "ledger", "--at", made).good()
+
+    (container,) = node.containers(service="ledger/web")
+    assert docker("exec", container, "sh", "-c", "ls /app.db*").split() == ["/app.db", "/app.db-wal.before-restore"]
+    with closing(sqlite3.connect(mounted)) as restored:
+        assert restored.execute("select * from rows").fetchall() == [("logged",)]
+    node.cli("down", "ledger", "--yes").good()
 
 
 @pytest.mark.usefixtures("first")

@@ -19,8 +19,9 @@ import trio
 from node.app_data.backups.repository.integrity_report import CHECK_S, IntegrityReport
 from node.app_data.backups.repository.restic import Send
 from node.app_data.backups.tar_streams import incomplete_archive, read_entries
-from node.app_data.backups.tar_summary import HEAD_BYTES, SQLITE_MAGIC, Database, TarSummary, describe_database
+from node.app_data.backups.tar_summary import HEAD_BYTES, Database, TarSummary, describe_database
 from node.app_data.backups.thread_streams import iterate_in_thread, unwrap_single_exception
+from node.runtime.sqlite_log import SQLITE_MAGIC
 from orca import safe_paths
 from orca.child_processes import run_program
 from orca.errors import NotAvailableError

@@ -12,6 +12,7 @@ from contextlib import aclosing, asynccontextmanager
 from functools import partial
 from io import BytesIO
 from pathlib import Path
+from tempfile import TemporaryFile
 from typing import IO, TYPE_CHECKING, Any, Final
 
 import msgspec
@@ -26,8 +27,9 @@ from node.runtime.docker.errors import DockerApiError, as_error
 from node.runtime.docker.ownership import LABEL_ALLOCATION, LABEL_CLUSTER, LABEL_NODE
 from node.runtime.docker.running_containers import running_writers
 from node.runtime.docker.volume.legacy_anonymous import keep_image_volumes
+from node.runtime.docker.volume.sqlite_logs import fetch_log
 from node.runtime.docker.volume.volumes import EngineName, Volumes
-from node.runtime.single_file_archive import archive_of_file, has_single_file, restore_file
+from node.runtime.single_file_archive import archive_of_file, has_single_file, is_sqlite_file, restore_file
 from node.runtime.volume_identity import UNLABELLED, Fingerprint
 from node.runtime.volume_place import VolumePlace
 from node.runtime.volume_tar_validation import CHUNK_BYTES, spooled
@@ -324,10 +326,23 @@ class DockerBindData(DockerVolumeData):
                 yield pieces
             return
         try:
-            async with aclosing(archive_of_file(await self.sources.resolve(name))) as pieces:
+            async with aclosing(self._file_archive(await self.sources.resolve(name))) as pieces:
                 yield pieces
         except OSError as error:
             raise ConflictError(f"cannot read {name}: {error}") from error
+        except DockerApiError as refusal:
+            raise as_error(refusal, f"read the SQLite log of {name}") from refusal
+
+    async def _file_archive(self, path: Path) -> AsyncGenerator[bytes]:
+        """Yield nothing while the file is of no use by itself. The reader then tries again."""
+        with TemporaryFile(dir=self.spool_dir) as log:
+            if await is_sqlite_file(path):
+                fetch = partial(fetch_log, str(path), log, self.spool_dir)
+                if not await self._calls.query("read_sqlite_log", fetch):
+                    return
+            async with aclosing(archive_of_file(path, log)) as pieces:
+                async for piece in pieces:
+                    yield piece
 
     async def _is_empty(self, name: str) -> bool:
         if await self._is_file(name):
