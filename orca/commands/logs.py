@@ -38,6 +38,7 @@ async def read_logs(
     tail: int | None = None,
     since_ms: WallMs | None = None,
     is_previous: bool = False,
+    is_redacted: bool = True,
 ) -> None:
     """Pass the logs of `name` to `show`, merged by time. With `follow`, continue until cancelled.
 
@@ -46,7 +47,7 @@ async def read_logs(
     """
     services = (await client.services()).services
     if (project := named_project(name, services)) is not None:
-        open_logs = partial(client.logs, tail=tail, since_ms=since_ms, is_previous=is_previous)
+        open_logs = partial(client.logs, tail=tail, since_ms=since_ms, is_previous=is_previous, is_redacted=is_redacted)
         if follow and not is_previous:
             await follow_project(client, project, open_logs, show)
         else:
@@ -59,7 +60,7 @@ async def read_logs(
         if replaced is None:
             raise
         chosen = _Selection(allocation=replaced, is_previous=True)
-    await _read(client, chosen, show, follow=follow, tail=tail, since_ms=since_ms)
+    await _read(client, chosen, show, follow=follow, tail=tail, since_ms=since_ms, is_redacted=is_redacted)
 
 
 async def _read(
@@ -70,6 +71,7 @@ async def _read(
     follow: bool = False,
     tail: int | None = None,
     since_ms: WallMs | None = None,
+    is_redacted: bool,
 ) -> None:
     async with client.logs(
         service=chosen.service,
@@ -78,6 +80,7 @@ async def _read(
         tail=tail,
         since_ms=since_ms,
         is_previous=chosen.is_previous,
+        is_redacted=is_redacted,
     ) as records:
         async for record in records:
             if chosen.slot in {None, record.slot} or not record.allocation:

@@ -36,6 +36,7 @@ class LogRequest:
     until_ms: int | None
     grep: str | None
     ignore_case: bool
+    is_redacted: bool
 
     def __post_init__(self) -> None:
         if self.follow and self.until_ms is not None:
@@ -58,7 +59,9 @@ class LogRequest:
         if self.is_search:
             await self._search(client, show)
             return
-        read = partial(read_logs, follow=self.follow, tail=self.tail, since_ms=self.since_ms)
+        read = partial(
+            read_logs, follow=self.follow, tail=self.tail, since_ms=self.since_ms, is_redacted=self.is_redacted
+        )
         try:
             await read(client, self.name, show, is_previous=self.is_previous)
         except NotFoundError as error:
@@ -83,6 +86,7 @@ class LogRequest:
             service=target.service,
             allocation=target.allocation,
             follow=self.follow,
+            is_redacted=self.is_redacted,
             search=(*search, ("project", target.project)),
         ) as records:
             async for record in records:

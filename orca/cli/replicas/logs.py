@@ -36,6 +36,7 @@ def since_ms_of(seconds: float | None) -> WallMs | None:
     option("--ignore-case", "-i", is_flag=True, help="Ignore case in --grep."),
     option("--previous", "-p", "is_previous", is_flag=True, help="Show the last lines of replaced replicas."),
     option("--timestamps", "-t", "with_time", is_flag=True, help="Show timestamps."),
+    option("--show-secrets", "shows_secrets", is_flag=True, help="Do not mask secrets. Needs the deployer role."),
     option("--summarize", "is_summary", is_flag=True, help="Group similar lines and count them, most relevant first."),
     more=(
         "--since, --until and --grep search the log archive of every node, including replaced replicas and removed "
@@ -61,6 +62,7 @@ async def logs_command(  # noqa: PLR0913 - one parameter per option
     ignore_case: bool,
     with_time: bool,
     is_summary: bool,
+    shows_secrets: bool,
 ) -> None:
     """Print logs."""
     from orca.cli.replicas.log_search import LogRequest
@@ -75,6 +77,7 @@ async def logs_command(  # noqa: PLR0913 - one parameter per option
         until_ms=until_ms,
         grep=grep,
         ignore_case=ignore_case,
+        is_redacted=not shows_secrets,
     )
     await (_summarize(session, request) if is_summary else _print(session, request, with_time=with_time))
 

@@ -276,7 +276,7 @@ class Poller:
             await trio.sleep(MEMBERS_S)  # all of its log streams have ended
 
     async def _read_output(self, client: NodeClient, service: ServiceId) -> None:
-        async with client.logs(service=service, follow=True, tail=100) as records:
+        async with client.logs(service=service, follow=True, tail=100, is_redacted=True) as records:
             async for record in records:
                 self._lines.append(record)
                 self._line_count += 1

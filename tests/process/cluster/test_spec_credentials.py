@@ -68,7 +68,9 @@ def check_viewer(node, right, wrong):
 
     node.file("job.wat", SAY_ENVIRONMENT)
     node.cli("deploy", node.file("job.toml", JOB)).good()
-    assert "API_TOKEN=printed-token" in node.cli("logs", "job").good().out
+    assert f"API_TOKEN={MASK}" in node.cli("logs", "job").good().out
+    assert "API_TOKEN=printed-token" in node.cli("logs", "job", "--show-secrets").good().out
+    assert f"API_TOKEN={MASK}" in node.cli(*viewer, "logs", "job", "--show-secrets").good().out
     for search in ((), ("--since", "1h")):
         assert f"API_TOKEN={MASK}" in node.cli(*viewer, "logs", "job", *search).good().out
     assert "API_TOKEN" not in node.cli(*viewer, "logs", "job", "--grep", "printed").out
