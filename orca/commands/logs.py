@@ -29,7 +29,7 @@ class _Selection(msgspec.Struct, frozen=True, kw_only=True):
     is_previous: bool = False
 
 
-async def read_logs(
+async def read_logs(  # noqa: PLR0913 - one parameter per option
     client: NodeClient,
     name: str,
     show: Callable[[LogRecord], None],
@@ -71,7 +71,7 @@ async def _read(
     follow: bool = False,
     tail: int | None = None,
     since_ms: WallMs | None = None,
-    is_redacted: bool,
+    is_redacted: bool = True,
 ) -> None:
     async with client.logs(
         service=chosen.service,
