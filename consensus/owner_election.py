@@ -42,11 +42,13 @@ def elect_owner[Position: _Ordered](
     oldest: Position,
     preferred: NodeId | None = None,
     unfit: Container[NodeId] = (),
+    loads: Mapping[NodeId, int] | None = None,
 ) -> Winner | None:
     """Return the winner of the election `version`; None while no member is proved to have every acknowledged write.
 
     The caller must know that each such write is on one of the `guarantors`. A position below `oldest` dates from before
-    the last owner, and cannot win. `preferred` and `unfit` only decide between equal positions.
+    the last owner, and cannot win. `preferred`, `unfit` and then the lowest of `loads` only decide between
+    equal positions.
     """
     positions = {
         data_id: report.position
@@ -55,7 +57,7 @@ def elect_owner[Position: _Ordered](
     }
     if not _is_complete(guarantors, positions) or max(positions.values()) < oldest:
         return None
-    winner = _most_current(guarantors, positions, preferred, unfit)
+    winner = _most_current(guarantors, positions, preferred, unfit, loads or {})
     standbys = {data_id: guarantors[data_id] for data_id in positions if data_id != winner}
     return Winner(winner, guarantors[winner], standbys)
 
@@ -69,8 +71,10 @@ def _most_current[Position: _Ordered](
     positions: Mapping[str, Position],
     preferred: NodeId | None,
     unfit: Container[NodeId],
+    loads: Mapping[NodeId, int],
 ) -> str:
-    return max(
-        positions,
-        key=lambda data_id: (positions[data_id], guarantors[data_id] == preferred, guarantors[data_id] not in unfit),
-    )
+    def rank(data_id: str) -> tuple[Position, bool, bool, int]:
+        node = guarantors[data_id]
+        return positions[data_id], node == preferred, node not in unfit, -loads.get(node, 0)
+
+    return max(positions, key=rank)

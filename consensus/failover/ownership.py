@@ -46,6 +46,8 @@ class Evidence(msgspec.Struct, frozen=True, kw_only=True):
     is_about_to_move: bool = False
     """A time is set at which a standby takes over, unless the owner recovers."""
     has_witness: bool = False
+    owned_projects: dict[NodeId, int] = {}
+    """During an election, how many projects each node owns."""
 
 
 def advance(group: FailoverGroup, evidence: Evidence) -> FailoverGroup:
@@ -281,6 +283,7 @@ def _elect(group: FailoverGroup, evidence: Evidence) -> FailoverGroup:
         oldest=NO_SNAPSHOT,
         preferred=group.successor or group.owner,
         unfit=_unfit(evidence) | evidence.lacking_room,
+        loads=evidence.owned_projects,
     )
     if winner is None:
         return group

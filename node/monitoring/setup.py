@@ -186,7 +186,9 @@ class Monitoring:
 
         async with trio.open_nursery() as nursery:
             nursery.start_soon(check_backups)
-            reply = await self._doctor.examine(self._cluster.reader.observation(), voters)
+            reply = await self._doctor.examine(
+                self._cluster.reader.observation(), voters, self._cluster.replica.read_barrier
+            )
         denied = await destination_findings(self._monitored.network.egress)
         state = self._cluster.replica.state
         findings = (*drill_findings(state), *reply.findings, *denied, *backups, *project_findings(state))

@@ -98,7 +98,9 @@ def declared_healthcheck(config: Mapping[str, Any]) -> Healthcheck:
 def declared_version(labels: Mapping[str, Any] | None) -> str:
     """Return the version in an image's labels or annotations; empty if they have none that is fit to be shown."""
     labels = labels or {}
-    is_on_ubuntu = labels.get("org.opencontainers.image.ref.name") == "ubuntu"
+    is_on_ubuntu = any(
+        str(labels.get(f"org.opencontainers.image.{name}")).lower() == "ubuntu" for name in ("ref.name", "title")
+    )
     for name in _VERSION_LABELS:
         version = str(labels.get(name) or "").strip()
         is_of_base_image = is_on_ubuntu and _UBUNTU_VERSION.fullmatch(version)  # labels are inherited

@@ -31,7 +31,7 @@ from node.workloads.finished_job_disk_writer import JobJournal
 from node.workloads.health.machine import HealthTransition
 from node.workloads.health.probation import Probation
 from node.workloads.health.probe_runner import HealthDriver, exec_through
-from node.workloads.health.probe_selection import ProbeSet, during_update, probes_of, with_port_gate
+from node.workloads.health.probe_selection import ProbeSet, during_update, on_new_volumes, probes_of, with_port_gate
 from node.workloads.log_archive.recorder import LogRecorder
 from node.workloads.member_readiness import ReadinessGate
 from node.workloads.own_files.keeper import FileKeeper
@@ -309,7 +309,7 @@ class ReplicaRunner:
 
         def select(plain: ServiceSpec, of_image: Healthcheck | None = None) -> ProbeSet:
             state = self._cluster.replica.state
-            probes = during_update(probes_of(plain, of_image), state, spec)
+            probes = during_update(on_new_volumes(probes_of(plain, of_image), state, spec), state, spec)
             return with_port_gate(probes, spec, state.services.get(spec.id), self._age_s(effect.allocation))
 
         async def find_probes() -> ProbeSet:

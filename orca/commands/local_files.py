@@ -70,11 +70,16 @@ def walk(root: Path, enters: Callable[[Parts], bool] = lambda _parts: True) -> I
 def within_limit(files: Iterable[LocalFile]) -> list[LocalFile]:
     """Return `files`. Raises PayloadTooLargeError as soon as they are more than one archive holds."""
     taken = []
-    archive_size = 0
+    content_bytes = 0
     for file in files:
-        archive_size += _ENTRY_BYTES + file.size
-        if archive_size > ARCHIVE_BYTES_MAX:
+        content_bytes += file.size
+        if content_bytes > ARCHIVE_BYTES_MAX:
             raise PayloadTooLargeError(f"has more than the {format_bytes(ARCHIVE_BYTES_MAX)} that a deploy can send")
+        if content_bytes + (len(taken) + 1) * _ENTRY_BYTES > ARCHIVE_BYTES_MAX:
+            raise PayloadTooLargeError(
+                f"has more than {len(taken)} files, which is too many for a deploy: it can send "
+                f"{format_bytes(ARCHIVE_BYTES_MAX)}, and each file counts {format_bytes(_ENTRY_BYTES)} extra"
+            )
         taken.append(file)
     return taken
 

@@ -73,7 +73,7 @@ CATALOG: Final[Mapping[str, KnownImage]] = {
         keeps=("/var/lib/postgresql/data",),
         is_alone=True,
         database_env="POSTGRES_DB",
-        health=("pg_isready", "-U", "postgres"),
+        health=("pg_isready", "-h", "127.0.0.1", "-U", "postgres"),
         env={"POSTGRES_PASSWORD": "${secrets.NAME_password}"},
         also=("postgresql", "psql", "pg", "database", "db", "sql"),
     ),

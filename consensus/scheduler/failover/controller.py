@@ -4,6 +4,7 @@ The ordinary reconciliation places the replicas: `volumes` keeps those that moun
 they wait while the volume is closed.
 """
 
+from collections import Counter
 from collections.abc import Collection, Iterator
 from typing import NamedTuple
 
@@ -75,6 +76,10 @@ def plan_failover(situation: SchedulingContext, ids: IdSource, only: Collection[
             after = _new_group(situation, name, project, ids)
         else:
             evidence = gather_evidence(situation, project, before)
+            if before.phase is FailoverPhase.ELECTING:
+                # The projects of a lost host are elected in one pass, so those that it has just moved count too.
+                owners = Counter(group.owner for group in (state.failover | groups).values() if group is not None)
+                evidence = replace(evidence, owned_projects=dict(owners))
             after = _step(situation, project, before, evidence, ids)
             health = OwnerHealth(situation, project, before, evidence.reports)
             wakes += [wake_at_ms(before, now_ms), health.lost_at_ms(), health.trial_ends_at_ms()]

@@ -24,6 +24,7 @@ from orca.model.spec import MountKind, MountSpec, RuntimeKind, ServiceSpec
 from orca.model.storage import (
     Volume,
     image_mounts,
+    is_optional_host_file,
     is_socket_directory,
     local_volumes,
     needs_exclusive_data,
@@ -113,7 +114,11 @@ class Mounts:
         for mount in filter(is_socket_directory, spec.mounts):
             if mount.source in real and not mount.must_exist and not (await inspect_path(mount.source)).exists:
                 await _make_directory(real[mount.source])
-        mounts = [await self._unpack(allocation, index, mount) for index, mount in enumerate(spec.mounts)]
+        mounts = []
+        for index, mount in enumerate(spec.mounts):
+            # Compose would start too, but it leaves a directory of that name in the host's system.
+            if not is_optional_host_file(mount) or (await inspect_path(mount.source)).exists:
+                mounts.append(await self._unpack(allocation, index, mount))
         return replace(spec, mounts=(*mounts, *image_mounts(spec, allocation.slot)))
 
     async def _resolve_binds(self, spec: ServiceSpec) -> dict[str, Path]:

@@ -70,8 +70,8 @@ def alert_findings(alerts: Sequence[AlertView]) -> list[Finding]:
     return found
 
 
-def fault_tolerance(nodes: Sequence[NodeExamination]) -> tuple[str, ...]:
-    """Describe the cluster's fault tolerance with its current voters."""
+def fault_tolerance(nodes: Sequence[NodeExamination], *, has_quorum: bool = False) -> tuple[str, ...]:
+    """Describe the cluster's fault tolerance with its current voters. If it `has_quorum`, Raft has just proved that."""
     voters = [one for one in nodes if one.is_voter]
     full = [one for one in voters if one.report is not None and one.report.store_problem]
     living = [one for one in voters if not one.problem and one not in full]
@@ -79,7 +79,12 @@ def fault_tolerance(nodes: Sequence[NodeExamination]) -> tuple[str, ...]:
     need = len(voters) // 2 + 1
     spare = len(living) - need
     lines = ["If any node fails, replicas on the other nodes keep running, self-healing and serving traffic."]
-    if spare < 0:
+    if spare < 0 and has_quorum and not full:
+        lines.append(
+            f"The quorum works, but only {len(living)} of {len(voters)} voters have reported in time. "
+            "The others may be overloaded; `orca quorum` shows which of them respond."
+        )
+    elif spare < 0:
         lines.append(
             f"Quorum is lost: {count} and {need} are required. "
             "Restore a voter, or see `orca quorum recover --help` if they are permanently lost."

@@ -1,6 +1,7 @@
 """Probe the links to all nodes and collect their reports."""
 
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from typing import Final
 
 import msgspec
@@ -125,11 +126,25 @@ class Doctor:
 
     # ------------------------------------------------------------------- all nodes
 
-    async def examine(self, observation: Observation, voters: frozenset[NodeId]) -> DoctorReply:
-        """Collect every node's report, each with a deadline, and derive the findings."""
+    async def examine(
+        self, observation: Observation, voters: frozenset[NodeId], ask_quorum: Callable[[], Awaitable[object]]
+    ) -> DoctorReply:
+        """Collect every node's report, each with a deadline, and derive the findings.
+
+        `ask_quorum` returns once a quorum of voters has responded. A slow report says nothing about that.
+        """
+        has_quorum = False
+
+        async def check_quorum() -> None:
+            nonlocal has_quorum
+            with trio.move_on_after(REPORT_S), suppress(OrcaError):
+                await ask_quorum()
+                has_quorum = True
+
         found: list[NodeExamination] = []
         limiter = trio.CapacityLimiter(CONCURRENT_MAX)
         async with trio.open_nursery() as nursery:
+            nursery.start_soon(check_quorum)
             for way in self._targets():
                 nursery.start_soon(self._examine_peer, way, limiter, found)
             own = await self.report()
@@ -139,7 +154,10 @@ class Doctor:
             for one in sorted(found, key=lambda one: (one.name, one.node))
         )
         return DoctorReply(
-            observation=observation, nodes=nodes, findings=find_problems(nodes), outlook=fault_tolerance(nodes)
+            observation=observation,
+            nodes=nodes,
+            findings=find_problems(nodes),
+            outlook=fault_tolerance(nodes, has_quorum=has_quorum),
         )
 
     async def _examine_peer(

@@ -12,8 +12,9 @@ from node.proxy.errors import BadHeadError
 from node.proxy.http1.header_forwarding_rules import HOP_BY_HOP
 from node.proxy.http1.header_parser import FRAMING_FIELDS, Field, RequestHead, ResponseHead, check_host, parse_field
 
-_METHOD: Final = re.compile(rb"[A-Z][A-Z_-]{0,31}")
-_PATH: Final = re.compile(rb"/[\x21-\x7e]*|\*")
+_METHOD: Final = re.compile(rb"[A-Za-z][A-Za-z_-]{0,31}")
+_PATH: Final = re.compile(rb"/[\x21-\x7e\x80-\xff]*|\*")
+"""The HTTP/1.1 parser then repairs or rejects the request line, so both versions accept the same requests."""
 _SCHEMES: Final = frozenset({b"http", b"https"})
 _CONNECTION_SPECIFIC: Final = frozenset(
     {b"connection", b"keep-alive", b"proxy-connection", b"transfer-encoding", b"upgrade"}

@@ -1,6 +1,7 @@
 """Run the installed git with the environment, settings and hooks that pushes need."""
 
 import os
+import re
 import shutil
 import sys
 from collections.abc import Mapping
@@ -72,6 +73,16 @@ class Git:
             **{gits: os.environ[usual] for usual, gits in _TRUST_VARIABLES.items() if os.environ.get(usual)},
             **(more or {}),
         }
+
+    async def require_settings_from_environment(self) -> None:
+        """Raise NotAvailableError if git would ignore the settings in its environment, such as credentials."""
+        done = await run_program(self.command("--version"), env=self.environ())
+        found = re.search(rb"(\d+)\.(\d+)", done.stdout)
+        if found is not None and (int(found[1]), int(found[2])) < (2, 31):
+            raise NotAvailableError(
+                f"git {found[0].decode()} on this node is too old to send the repository's credentials",
+                hint="install git 2.31 or later on every node",
+            )
 
     async def repository(self, name: str, *, is_sha256: bool) -> Path:
         """Return the bare repository `name`, creating it if necessary."""

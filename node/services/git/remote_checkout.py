@@ -129,6 +129,7 @@ class RemoteCheckout:
 
         environ = {**environ, "GIT_ALLOW_PROTOCOL": "http:https"}
         if authorization:  # not on the command line, which every local user can see
+            await self._git.require_settings_from_environment()
             environ["GIT_CONFIG_COUNT"] = "1"
             environ["GIT_CONFIG_KEY_0"] = "http.extraHeader"
             environ["GIT_CONFIG_VALUE_0"] = f"Authorization: {authorization}"

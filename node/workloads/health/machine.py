@@ -14,6 +14,8 @@ FIRST_RETRY_S: Final = 0.05
 """Delay after the first failed quick probe; doubles up to the interval."""
 EXPLAIN_AFTER_S: Final = 1.0
 """An instance that is not ready after this long reports why, since a user may be waiting."""
+PATIENCE_S_MAX: Final = 60.0
+"""Unlike Docker, Orca sends no traffic before a check has passed, so it does not wait out an interval of hours."""
 PORT_PROBE: Final = ProbeSpec(check=TcpCheck(), interval_s=0.5)
 """The schedule of a `PortGate`."""
 _NEVER: Final = Instant(float("inf"))
@@ -46,10 +48,14 @@ class PortGate(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class StartPeriod(msgspec.Struct, frozen=True, kw_only=True):
-    """Until the first success, readiness failures within `length_s` do not count, and repeat within `interval_s`."""
+    """Until the first success, readiness failures within `length_s` do not count, and repeat within `interval_s`.
+
+    If it `is_patient`, no probe comes before Docker would run it, unless that is more than `PATIENCE_S_MAX` away.
+    """
 
     length_s: float
     interval_s: float
+    is_patient: bool = False
 
 
 class StillStarting(msgspec.Struct, frozen=True, kw_only=True):
@@ -115,6 +121,8 @@ class ProbeState:
         # interval.
         self._start_period_ends_at = Instant(now + self._start_period.length_s)
         self._failure_counts_from = max(Instant(self.next_at + self.spec.interval_s), self._start_period_ends_at)
+        if self._start_period.is_patient:
+            self.next_at = self._next_at(now)
 
     def end(self) -> None:
         """Stop probing."""
@@ -150,6 +158,8 @@ class ProbeState:
         if not self._is_quick:
             return Instant(max(now, self._sent_at + self.spec.interval_s))
         longest_s = self._start_period.interval_s if now < self._start_period_ends_at else self.spec.interval_s
+        if self._start_period.is_patient:
+            return Instant(now + min(longest_s, PATIENCE_S_MAX))
         self._retry_s = Backoff(first_s=FIRST_RETRY_S, max_s=longest_s).after_s(self._retry_s)
         quick_at = Instant(now + self._retry_s)
         # Run the probe that counts on time, not up to an interval late.

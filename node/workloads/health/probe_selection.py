@@ -15,6 +15,7 @@ from orca.model.core_api_view import RolloutState
 from orca.model.healthcheck import DOCKER_DEFAULTS, Healthcheck
 from orca.model.rollout_settings import UpdateOrder
 from orca.model.spec import ExecCheck, HttpCheck, ProbeSpec, Protocol, RuntimeKind, ServiceSpec, TcpCheck
+from orca.model.storage import written_volumes
 from orca.model.updates.setting import DOWNTIME_S_MAX
 
 _INTERVAL_S_MIN: Final = 0.1
@@ -63,6 +64,25 @@ def probes_of(spec: ServiceSpec, of_image: Healthcheck | None = None) -> ProbeSe
             length_s=check.start_period_s, interval_s=max(check.start_interval_s, _INTERVAL_S_MIN)
         ),
     )
+
+
+def on_new_volumes(probes: ProbeSet, state: ClusterState, spec: ServiceSpec) -> ProbeSet:
+    """Give a Docker health check Docker's own timing while a rollout starts `spec` on a volume that is new to it.
+
+    Images rely on that. Postgres first runs a temporary server, which passes `pg_isready`, and an early check of
+    RabbitMQ creates a file that the server cannot read.
+    """
+    record = state.services.get(spec.id)
+    if probes.start_period is None or record is None or record.rollout.state is RolloutState.COMPLETED:
+        return probes
+    if spec.project in state.project_copies:  # its volumes are copies
+        return probes
+
+    base = None if record.rollout.base is None else record.find(record.rollout.base)
+    known = set() if base is None else {volume.id for volume in written_volumes(base.spec)}
+    if all(volume.id in known for volume in written_volumes(spec)):
+        return probes
+    return msgspec.structs.replace(probes, start_period=msgspec.structs.replace(probes.start_period, is_patient=True))
 
 
 def during_update(probes: ProbeSet, state: ClusterState, spec: ServiceSpec) -> ProbeSet:

@@ -130,7 +130,7 @@ async def _read_pin(session: _Session, reference: ImageReference, platform: str)
         fingerprint=fingerprint(_platform(image), layers, config),
         architectures=linux_architectures(platforms),
         # Docker's official images have their version only in an annotation.
-        version=declared_version(config.get("Labels")) or declared_version(manifest.get("annotations")),
+        version=declared_version(manifest.get("annotations")) or declared_version(config.get("Labels")),
     )
     return ImagePin(digest=digest, volumes=declared_volumes(config), origin=origin)
 

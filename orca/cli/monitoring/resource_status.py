@@ -1,7 +1,11 @@
 """Render `orca status NAME` for a service, replica or node."""
 
+from datetime import datetime
+from zoneinfo import ZoneInfo
+
 import msgspec
 
+from orca.cli.cluster.placement_commands import when_text
 from orca.cli.output import response_tables
 from orca.cli.output.console import Console
 from orca.cli.output.previews import show_previews
@@ -11,6 +15,8 @@ from orca.commands.name_resolution import OneReplica, WholeService
 from orca.commands.ps import replicas_of
 from orca.model.core_api_view import NodeView, Observation, ServiceView, StatusReply
 from orca.model.ids import display_name
+from orca.model.units import WallMs, format_duration
+from orca.specs.cron_schedule import next_after
 
 
 def narrowed(reply: StatusReply, resource: Resource) -> StatusReply:
@@ -57,6 +63,20 @@ def show_resource(reply: StatusReply, resource: Resource, console: Console) -> N
             console.line(line, "yellow")
 
 
+def _next_run(service: ServiceView, now_ms: WallMs) -> str:
+    """Give the time in the schedule's own zone, in which its user has written it."""
+    schedule = service.schedule
+    if schedule is None or not schedule.cron:
+        return ""
+    if service.is_stopped:
+        return "none while the service is stopped"
+    next_ms = next_after(schedule, now_ms)
+    if next_ms is None:
+        return "never"
+    local = datetime.fromtimestamp(next_ms / 1000, ZoneInfo(schedule.time_zone))
+    return f"{local:%Y-%m-%d %H:%M %Z}, in {format_duration((next_ms - now_ms) // 1000)}"
+
+
 def _summary(service: ServiceView, observation: Observation, console: Console) -> None:
     rollout, state = service.rollout, response_tables.service_state(service)
     age = response_tables.age(service.updated_at_ms, observation.at_ms)
@@ -67,6 +87,8 @@ def _summary(service: ServiceView, observation: Observation, console: Console) -
         "Workload": f"{service.workload} ({service.runtime.value})",
         "Revision": f"{service.revision}" + (f", changed {age} ago" if age else ""),
         "Rollout": ": ".join(filter(None, ("paused" if rollout.is_paused else rollout.state.value, rollout.message))),
+        "Schedule": when_text(service.schedule) if service.schedule else "",
+        "Next run": _next_run(service, observation.at_ms),
         "Restore": service.restore,
         "Waiting": service.blocked,
         "Routes": ", ".join(map(response_tables.route_text, service.routes)),

@@ -41,3 +41,11 @@ def test_ties_go_to_the_preferred_and_then_to_a_fit_guarantor_but_never_to_anoth
     expected = Winner("copy-b", "b", {"copy-a": "a"})
     assert elect_owner(GUARANTORS, VERSION, found, oldest=0, preferred="b", unfit={"b"}) == expected
     assert elect_owner(GUARANTORS, VERSION, found, oldest=0, preferred="c", unfit={"a"}) == expected
+
+
+def test_load_decides_only_between_equal_and_equally_fit_guarantors():
+    def winner(found, **preferences):
+        return elect_owner(GUARANTORS, VERSION, found, oldest=0, loads={"a": 3}, **preferences).node
+
+    assert winner(reports(a=5, b=5)) == "b"
+    assert winner(reports(a=6, b=5)) == winner(reports(a=5, b=5), unfit={"b"}) == "a"

@@ -126,6 +126,14 @@ async def test_requests_are_served_and_the_replica_gets_the_client_address(autho
         assert world.proxy.stats().requests == 3
 
 
+async def test_request_line_is_repaired_as_in_http_1(authority: TestAuthority) -> None:
+    async with proxy_world() as world:
+        upstream = await world.serve_by()
+        client = await speak(world, authority)
+        assert await client.answer(await client.ask("/?q=café", method="patch")) == ("200", b"ok")
+        assert b"PATCH /?q=caf%C3%A9 HTTP/1.1\r\n" in upstream.received
+
+
 async def test_slow_response_blocks_no_other_stream(authority: TestAuthority) -> None:
     released = trio.Event()
 

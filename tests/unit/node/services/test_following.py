@@ -285,6 +285,10 @@ def test_names_and_hashes_have_no_order(first, second):
 def test_version_is_not_that_of_the_base_image_or_any_text():
     ubuntu = {"org.opencontainers.image.ref.name": "ubuntu", "org.opencontainers.image.version": "24.04"}
     assert declared_version(ubuntu) == ""
+    assert (
+        declared_version({"org.opencontainers.image.title": "ubuntu", "org.opencontainers.image.version": "26.04"})
+        == ""
+    )
     assert declared_version(ubuntu | {"org.label-schema.version": "3.1"}) == "3.1"
     assert declared_version({"version": "1\nrun this"}) == ""
 

@@ -108,7 +108,7 @@ class _Even:
 
 async def test_fully_connected_nodes_are_healthy(cluster: TrustedCluster) -> None:
     async with two_clinics(cluster) as (here, _):
-        reply = await here.doctor.examine(OBSERVATION, frozenset({A, B}))
+        reply = await here.doctor.examine(OBSERVATION, frozenset({A, B}), trio.lowlevel.checkpoint)
     assert [one.node for one in reply.nodes] == [A, B]
     for one in reply.nodes:
         assert one.report is not None
@@ -124,7 +124,7 @@ async def test_unresponsive_node_is_reported_after_a_short_timeout(cluster: Trus
         for clinic in (here, there):
             clinic.ways.append(dead)
         with trio.fail_after(20):
-            reply = await here.doctor.examine(OBSERVATION, frozenset({A}))
+            reply = await here.doctor.examine(OBSERVATION, frozenset({A}), trio.lowlevel.checkpoint)
     (missing,) = [one for one in reply.nodes if one.report is None]
     assert missing.node == GONE
     assert missing.problem
@@ -135,7 +135,7 @@ async def test_unresponsive_node_is_reported_after_a_short_timeout(cluster: Trus
 
 async def test_clock_that_is_ahead_is_measured_over_the_mesh(cluster: TrustedCluster) -> None:
     async with two_clinics(cluster, ahead_ms=90_000) as (here, _):
-        reply = await here.doctor.examine(OBSERVATION, frozenset({A, B}))
+        reply = await here.doctor.examine(OBSERVATION, frozenset({A, B}), trio.lowlevel.checkpoint)
     (other,) = [one for one in reply.nodes if one.node == B]
     assert abs(other.clock_offset_ms - 90_000) <= other.clock_error_ms
     (found,) = reply.findings

@@ -1,6 +1,7 @@
 """A webhook's checkout has what a real clone has, stays within its limits, and keeps its credentials to its host."""
 
 import os
+import shutil
 import stat
 
 import pytest
@@ -10,7 +11,7 @@ from node.services.git.git_runner import Git
 from node.services.git.remote_access import RemoteAccess
 from node.services.git.remote_checkout import RemoteCheckout
 from orca import git_checkout
-from orca.errors import ForbiddenError, InvalidRequestError, NotDeliveredError, PayloadTooLargeError
+from orca.errors import ForbiddenError, InvalidRequestError, NotAvailableError, NotDeliveredError, PayloadTooLargeError
 from tests.process.daemon.git_host import git_host
 from tests.process.daemon.repository import Repository
 
@@ -210,3 +211,16 @@ async def test_forged_tree_cannot_write_through_a_link(tmp_path, site, host):
     with pytest.raises(InvalidRequestError, match="cannot check out"):
         await check_out(host)
     assert outside.read_text() == host.store(LOGO)
+
+
+async def test_git_that_would_not_send_the_credentials_is_named(site, host, tmp_path, monkeypatch):
+    site.commit({"index.html": "home"})
+    old = tmp_path / "bin/git"
+    old.parent.mkdir()
+    old.write_text(
+        f'#!/bin/sh\ncase "$*" in *--version) echo git version 2.30.2 ;; *) exec {shutil.which("git")} "$@" ;; esac\n'
+    )
+    old.chmod(0o755)
+    monkeypatch.setenv("PATH", str(old.parent), prepend=":")
+    with pytest.raises(NotAvailableError, match=r"git 2\.30 on this node is too old"):
+        await check_out(host)

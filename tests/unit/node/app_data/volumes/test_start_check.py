@@ -100,3 +100,15 @@ async def test_directory_that_no_service_writes_may_be_replaced_but_not_by_an_em
     database.recreate()
     with pytest.raises(NotAvailableError):
         await database.start()
+
+
+async def test_file_of_the_system_that_this_host_lacks_is_left_out_and_not_created(tmp_path):
+    database = await Database.started(tmp_path, "named")
+    missing, present = "/usr/share/zoneinfo/Nowhere/Town", "/etc/passwd"
+    system = tuple(replace(bind(path), target=path, read_only=True) for path in (missing, present))
+    spec = replace(database.spec, mounts=(*database.spec.mounts, *system))
+
+    prepared = await database.mounts.prepare(database.cluster.copies("default/web")[-1], spec)
+
+    assert [mount.target for mount in prepared.mounts] == ["/data", present]
+    assert not (await inspect_path(missing)).exists

@@ -205,6 +205,12 @@ def test_outlook_describes_the_effect_of_a_node_failure(nodes: list[NodeExaminat
     assert words in " ".join(fault_tolerance(nodes))
 
 
+def test_late_reports_are_not_taken_for_a_lost_quorum() -> None:
+    outlook = " ".join(fault_tolerance(voters(1, 2), has_quorum=True))
+    assert "The quorum works" in outlook
+    assert "recover" not in outlook
+
+
 def test_silent_tunnel_is_blamed_on_the_firewall_only_if_both_ends_are_configured() -> None:
     silent = PathView(peer=IDS[1], kind=PathKind.RELAY, address="10.0.0.2:6882", problem="no response", fix="open it")
     first = {"tunnel": TunnelReport(paths=(silent,))}
