@@ -69,7 +69,7 @@ def walk(root: Path, enters: Callable[[Parts], bool] = lambda _parts: True) -> I
 
 def within_limit(files: Iterable[LocalFile]) -> list[LocalFile]:
     """Return `files`. Raises PayloadTooLargeError as soon as they are more than one archive holds."""
-    taken = []
+    taken: list[LocalFile] = []
     content_bytes = 0
     for file in files:
         content_bytes += file.size

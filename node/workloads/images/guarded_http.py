@@ -40,9 +40,19 @@ class GuardedClient(trio.abc.AsyncResource):
 
     @asynccontextmanager
     async def open(
-        self, method: str, url: str, headers: Mapping[str, str], body: bytes = b"", *, follows_redirects: bool = True
+        self,
+        method: str,
+        url: str,
+        headers: Mapping[str, str],
+        body: bytes = b"",
+        *,
+        follows_redirects: bool = True,
+        repeats_post: bool = False,
     ) -> AsyncIterator[tuple[HttpStream, str]]:
-        """Yield the final response and its URL. The `authorization` header goes to no other host or port."""
+        """Yield the final response and its URL. The `authorization` header goes to no other host or port.
+
+        As in a browser, most redirects turn a POST into a GET, unless it `repeats_post`.
+        """
         fields = _HEADERS | _login(urlsplit(url), "authorization")
         fields |= {name.lower(): value for name, value in headers.items() if name.lower() != "host"}
         for _ in range(_REDIRECTS_MAX + 1):
@@ -59,7 +69,7 @@ class GuardedClient(trio.abc.AsyncResource):
             url = urljoin(url, quote(location.encode("latin-1"), _PRINTABLE))
             if not _keeps_login(parts, urlsplit(url)):
                 fields.pop("authorization", None)
-            if method == "POST" and response.status < 307:
+            if method == "POST" and response.status < 307 and not repeats_post:
                 method, body = "GET", b""
         raise PeerProtocolError(f"more than {_REDIRECTS_MAX} redirects")
 

@@ -16,6 +16,7 @@ class GitHost(ThreadingHTTPServer):
     """An empty `password` allows anonymous access. `fetched` counts the fetches. `before_fetch` is called once.
 
     `redirects` maps the start of a path to a URL. The LFS API sends clients to the host `objects_at`.
+    `refusals` has the status and the headers with which a path that contains the key is refused once.
     """
 
     root: Path
@@ -24,7 +25,9 @@ class GitHost(ThreadingHTTPServer):
     before_fetch = None
     has_protocol_2 = True
     objects_at = None
+    redirect_status = 307
     redirects: dict[str, str]
+    refusals: dict[str, tuple[int, dict[str, str]]]
     authorizations: list[str | None]
 
     def store(self, content: bytes) -> str:
@@ -56,8 +59,14 @@ class _Handler(BaseHTTPRequestHandler):
         moved = next((start for start in self.server.redirects if self.path.startswith(start)), None)
         if self.server.password and self.headers.get("authorization") != expected:
             self._respond(401, {"www-authenticate": "Basic"})
+        elif refused := next((part for part in self.server.refusals if part in self.path), None):
+            self._respond(*self.server.refusals.pop(refused))
         elif moved is not None:
-            self._respond(307, {"location": self.server.redirects[moved] + self.path.removeprefix(moved)}, b"moved")
+            self._respond(
+                self.server.redirect_status,
+                {"location": self.server.redirects[moved] + self.path.removeprefix(moved)},
+                b"moved",
+            )
         elif self.path.endswith("/info/lfs/objects/batch"):
             offers = [self._offer(wanted) for wanted in json.loads(body)["objects"]]
             fields = {"content-type": "application/vnd.git-lfs+json"}
@@ -110,6 +119,7 @@ def git_host(root: Path, address: str = "127.0.0.1") -> Iterator[GitHost]:
     with GitHost((address, 0), _Handler) as host:
         host.root = root
         host.redirects = {}
+        host.refusals = {}
         host.authorizations = []
         thread = Thread(target=host.serve_forever, args=(0.02,))
         thread.start()

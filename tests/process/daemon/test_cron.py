@@ -1,5 +1,6 @@
 """Scheduled services on a real node. Each run is a job with output."""
 
+import re
 import signal
 from typing import Any
 
@@ -51,6 +52,9 @@ def test_scheduled_service_runs_only_at_its_scheduled_time(node):
     pause(1.5)  # into the new minute, so that exactly one run is due after the next skip
     done = node.cli("deploy", node.file("tick.toml", SPEC)).good()
     assert "tick" in done.out
+    status = node.cli("status", "tick").good().out
+    assert "runs at * * * * * (UTC)" in status
+    assert re.search(r"Next run: +\d{4}-\d\d-\d\d \d\d:\d\d UTC, in ", status)
     assert runs(node) == []
     skip_to_next_minute(node)
     first = until(lambda: runs(node), "a run at the next minute", timeout_s=75)[0]

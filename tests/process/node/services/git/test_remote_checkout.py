@@ -224,3 +224,26 @@ async def test_git_that_would_not_send_the_credentials_is_named(site, host, tmp_
     monkeypatch.setenv("PATH", str(old.parent), prepend=":")
     with pytest.raises(NotAvailableError, match=r"git 2\.30 on this node is too old"):
         await check_out(host)
+
+
+@pytest.mark.parametrize(
+    "refusals",
+    [
+        {},
+        {"/lfs-objects/": (403, {})},
+        {
+            "/batch": (429, {"retry-after": "0"}),
+            "/lfs-objects/": (503, {"retry-after": "Thu, 01 Jan 2026 00:00:00 GMT"}),
+        },
+    ],
+    ids=["moved", "expired link", "busy"],
+)
+async def test_lfs_file_arrives_from_a_host_that_git_lfs_copes_with(site, host, refusals):
+    site.commit({"logo": host.store(LOGO)})
+    host.redirect_status, host.redirects["/site.git/info/lfs"] = 301, host.address("moved/info/lfs")
+    host.refusals = dict(refusals)
+
+    tree = await check_out(host)
+
+    assert (tree / "logo").read_bytes() == LOGO
+    assert not host.refusals
