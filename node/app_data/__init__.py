@@ -5,6 +5,7 @@
   earlier snapshots, `replication` sends them to the nodes that can take over, and `pool_members` runs these three.
 - `postgres` runs the members of replicated databases.
 - `backups` copies the cluster's state and the volumes to a destination, and restores them.
+- `earlier_files` lists and reads single files in snapshots and backups.
 - `replication_monitor` records the events of failover and Postgres; `conditions` decides when a problem has lasted.
 
 `node.workloads` starts and stops the containers, and asks this package whether their data is ready.

@@ -37,13 +37,23 @@ class _Mirror(NamedTuple):
 
 
 class FirewallMirror:
-    """`ports` returns those of this node's replicas. `owner` tells its rules from those of other nodes on the host."""
+    """`ports` returns those of this node's replicas. `owner` tells its rules from those of other nodes on the host.
 
-    def __init__(self, owner: str, ports: Callable[[], Sequence[PortSpec]], observed: WatchedObservedTable) -> None:
+    Until `knows_state`, the node is still replaying its log, and may not know all of its containers.
+    """
+
+    def __init__(
+        self,
+        owner: str,
+        ports: Callable[[], Sequence[PortSpec]],
+        knows_state: Callable[[], bool],
+        observed: WatchedObservedTable,
+    ) -> None:
         suffix = hashlib.sha256(owner.encode()).hexdigest()[:8]
         self._entry = f"ORCA-FW-{suffix}"
         self._table_prefix = f"orca-firewall-{suffix}-"
         self._ports = ports
+        self._knows_state = knows_state
         self._observed = observed
         self._lock = trio.Lock()
         self._written: _Mirror | None = None
@@ -54,6 +64,9 @@ class FirewallMirror:
 
     async def run(self) -> None:
         """Follow the ports and the firewall until cancelled."""
+        while not self._knows_state():  # noqa: ASYNC110 - it has no event
+            await trio.sleep(PAUSE_S)
+
         due_at = 0.0
         while not Kernel.unsupported_reason():
             seen, ports = self._observed.changes, self._ports()

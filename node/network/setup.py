@@ -106,7 +106,9 @@ class Network:
             lambda name, version: read_filter(name, version, self._subnets.cluster_range()),
         )
         self.port_restrictions.closed_changed.subscribe(lambda ports: cluster.local_node.update(closed_ports=ports))
-        self._mirror = FirewallMirror(str(context.data_path.absolute()), self._firewalled_ports, context.observed)
+        self._mirror = FirewallMirror(
+            str(context.data_path.absolute()), self._firewalled_ports, lambda: cluster.changes.is_live, context.observed
+        )
         self.remote = RemoteReplicas(cluster.mesh, self._local_endpoint, self._connect_as)
         self._forwarding: Forwarding | None = None
         self.addresses_changed = Hook[[]]()
