@@ -17,6 +17,15 @@ from tests.support.http_client import request
 from tests.support.scratch import scratch_directory
 from tests.support.waiting import pause, until
 
+DESCRIBE_CONTAINERS = """
+for name in $(timeout 10 docker ps --format '{{.Names}}'); do
+  echo "== $name"
+  timeout 10 docker logs --timestamps --tail 15 "$name" 2>&1 | cut -c1-300
+  timeout 10 docker top "$name" -L -o pid,stat,wchan:30,comm | awk '{print $2, $3, $4}' | sort | uniq -c
+  nsenter --net="$(timeout 10 docker inspect -f '{{.NetworkSettings.SandboxKey}}' "$name")" ss -tan | head -n 20
+done
+"""
+
 
 def wait_for(condition, description):
     """Poll slowly enough to leave the CPU to the hosts. For convergence only, never around a safety assertion."""
@@ -246,6 +255,10 @@ class Cluster:
         """Return what an operator would look at first, from one live host."""
         commands = ("status", "ps", "alerts", "events")
         return "\n".join(str(host.orca(command)) for host in self.live[:1] for command in commands)
+
+    def container_diagnostics(self):
+        """Return the last output, the threads and the connections of each container, which show why one hangs."""
+        return "\n".join(str(host.run("sh", "-c", DESCRIBE_CONTAINERS)) for host in self.live)
 
 
 @contextlib.contextmanager

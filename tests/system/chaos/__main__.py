@@ -71,6 +71,7 @@ def passes(seed, arguments, ends_at):
             try:
                 say(f"The hosts' logs are in {failure_logs.save(cluster.logs(), f'chaos-{seed}')}")
                 say(cluster.diagnostics())
+                say(cluster.container_diagnostics())
             finally:
                 say(f"{failure}FAILED {run.summary()}")
             return False
