@@ -23,7 +23,7 @@ Bodies (`body_framing`) are streamed with at most one read buffered per side, wh
 bodies are decoded strictly and re-encoded without extensions. Request trailers are forwarded if announced, response
 trailers if the client accepts them (RFC 9112 §7.1.2). A truncated response resets the client connection so that it
 cannot be mistaken for a complete one. A client that resets while waiting releases its target immediately
-(`buffered_socket`); one that only half-closes is still served.
+(`buffered_socket`); one that only half-closes is still served, unless the replica is silent for a few seconds.
 
 TLS. `tls_server_socket` wraps a socket with the same interface, so both paths serve it, though without splicing.
 `tls_listener` runs handshakes one at a time, each with a deadline. SNI selects the certificate from an immutable

@@ -21,6 +21,7 @@ from node.proxy.holding.confirmations import ProxyConfirmations
 from node.proxy.holding.held_output import HeldOutput, SharedBacklog
 from node.proxy.http1.header_parser import Field, RequestHead
 from node.proxy.http1.path_normalization import stays_below
+from node.proxy.http2.wide_windows import WindowBudget
 from node.proxy.limits import ProxyLimits
 from node.proxy.output_gate import UploadPacer
 from node.proxy.published_web_ports import SHARE_OF_CONNECTIONS, PassToGate, without_gate
@@ -109,6 +110,7 @@ class ProxyState:
         self.queue = RequestQueue()
         self.access_control = AccessControl(clock)
         self.outliers = OutlierDetector()
+        self.window_budget = WindowBudget()
         self._held_backlog = SharedBacklog()
         self._upload_speeds = UploadSpeeds()
         self._holding: set[ServiceId] = set()

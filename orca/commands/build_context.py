@@ -7,12 +7,13 @@ import os
 import posixpath
 import stat
 import tarfile
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Iterable
-from contextlib import aclosing
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Generator, Iterable, Iterator
+from contextlib import aclosing, closing
 from functools import partial
+from itertools import chain
 from pathlib import Path
 from tempfile import TemporaryFile
-from typing import BinaryIO, Final
+from typing import Final
 
 import trio
 
@@ -29,7 +30,6 @@ from orca.text import decode_text
 
 _CHUNK_BYTES: Final = 1 << 18
 _BLOCK_BYTES: Final = 512
-_HEADERS_AT_ONCE: Final = 64
 _Entry = tuple[Path, str, os.stat_result]
 """A file, its name in the archive, and its status."""
 
@@ -167,29 +167,45 @@ def _entries(root: Path, listed: Iterable[tuple[str, os.stat_result]], prefix: s
 
 
 async def _chunks(entries: Callable[[], list[_Entry]]) -> AsyncGenerator[bytes]:
+    # A trip to a thread costs more than a small file does, so each one fills a whole chunk.
+    with closing(_archive(entries)) as chunks:
+        while chunk := await trio.to_thread.run_sync(next, chunks, b""):
+            yield chunk
+
+
+def _archive(entries: Callable[[], list[_Entry]]) -> Generator[bytes]:
+    """Yield the tar archive in chunks. Blocks."""
     pending = bytearray()
-    for source, name, status in await trio.to_thread.run_sync(entries):
+    for source, name, status in entries():
         header = _header(source, name, status)
         if header is None:
             continue
         pending += header
-        if stat.S_ISREG(status.st_mode) and status.st_size:
-            yield bytes(pending)
-            pending.clear()
-            file = await trio.to_thread.run_sync(_open, source)
-            with file:
-                left = status.st_size
-                while left:
-                    piece = await trio.to_thread.run_sync(file.read, min(left, _CHUNK_BYTES))
-                    if not piece:
-                        raise InvalidRequestError(f"{source} shrank during the upload; try again")
-                    left -= len(piece)
-                    yield piece
-            pending += bytes(-status.st_size % _BLOCK_BYTES)
-        elif len(pending) > _HEADERS_AT_ONCE * _BLOCK_BYTES:
-            yield bytes(pending)
-            pending.clear()
+        size = status.st_size if stat.S_ISREG(status.st_mode) else 0
+        for piece in chain(_content(source, size), [bytes(-size % _BLOCK_BYTES)]):
+            pending += piece
+            if len(pending) >= _CHUNK_BYTES:
+                yield bytes(pending)
+                pending.clear()
     yield bytes(pending) + bytes(2 * _BLOCK_BYTES)
+
+
+def _content(path: Path, size: int) -> Iterator[bytes]:
+    if not size:
+        return
+    try:
+        descriptor = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
+        try:
+            while size:
+                piece = os.read(descriptor, min(size, _CHUNK_BYTES))
+                if not piece:
+                    raise InvalidRequestError(f"{path} shrank during the upload; try again")
+                size -= len(piece)
+                yield piece
+        finally:
+            os.close(descriptor)
+    except OSError as error:
+        raise InvalidRequestError(f"cannot read {path}: {error.strerror}") from error
 
 
 async def source_digest(build: BuildSpec) -> str:
@@ -200,13 +216,6 @@ async def source_digest(build: BuildSpec) -> str:
             await trio.to_thread.run_sync(spool.write, chunk)
         spool.seek(0)
         return (await trio.to_thread.run_sync(read_source, spool, request)).digest
-
-
-def _open(path: Path) -> BinaryIO:
-    try:
-        return os.fdopen(os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK), "rb")
-    except OSError as error:
-        raise InvalidRequestError(f"cannot read {path}: {error.strerror}") from error
 
 
 def local_paths(build: BuildSpec) -> list[Path]:

@@ -9,9 +9,9 @@ Internal sockets are reused. They cost about as much as the request itself, so H
 for each of a page's twenty files but more expensive than one HTTP/1.1 request.
 
 Everything is bounded. A client may have `STREAMS_MAX` concurrent requests. Uploads wait in the stream's flow-control
-window until the replica reads them, and a slow reader applies backpressure to the replica. Overhead frames (resets,
-pings, settings, priorities, empty data) are rate limited by `frame_limiter`, which prevents rapid reset attacks
-(CVE-2023-44487).
+window until the replica reads them (see `wide_windows`), and a slow reader applies backpressure to the replica.
+Overhead frames (resets, pings, settings, priorities, empty data) are rate limited by `frame_limiter`, which prevents
+rapid reset attacks (CVE-2023-44487).
 
 Replicas that only speak HTTP/2, such as gRPC servers, use the reverse bridge (`upstream`): the proxy writes HTTP/1.1 to
 an internal connection and frames come out. Both bridges forward trailers, which carry the gRPC status.

@@ -18,6 +18,7 @@ from node.proxy.errors import BadHeadError, ClientGoneError, TransportError
 from node.proxy.http2.frame_limiter import frame_limiter
 from node.proxy.http2.send_queue import SendQueue
 from node.proxy.http2.stream import Stream
+from node.proxy.http2.wide_windows import WideWindow
 from node.proxy.shared_state import ProxyState
 from node.proxy.transport.buffered_socket import BufferedSocket, SecureSocket
 from node.proxy.transport.tls_server_socket import TlsSocket
@@ -50,6 +51,7 @@ class Http2Connection:
         self._wire = BufferedSocket(connected, ClientGoneError, traffic.limits.stall_timeout_s)
         self._frames = _make_h2_connection()
         self._outbox = SendQueue(self._frames, self._wire)
+        self._wide_window = WideWindow(traffic.window_budget, self._frames)
         self._streams: dict[int, Stream] = {}
         self._kept: list[BufferedSocket] = []
         self._frame_limiter = frame_limiter(traffic.clock.now())
@@ -69,6 +71,7 @@ class Http2Connection:
                     await self._close_gracefully()
                 nursery.cancel_scope.cancel()
         finally:
+            self._wide_window.close()
             for wire in self._kept:
                 wire.close()
             if self._is_over:
@@ -180,6 +183,7 @@ class Http2Connection:
             pass  # The response was truncated or the client has gone; the stream is reset below.
         finally:
             del self._streams[stream.number]
+            self._wide_window.on_stream_ended(stream.number)
             self._end(stream, code)
             if not self._streams:
                 self._arm_idle_timeout()
@@ -221,6 +225,11 @@ class Http2Connection:
     def frames(self) -> h2.connection.H2Connection:
         """The h2 state machine."""
         return self._frames
+
+    @property
+    def wide_window(self) -> WideWindow:
+        """The window for a large upload."""
+        return self._wide_window
 
     @property
     def outbox(self) -> SendQueue:

@@ -12,6 +12,7 @@ from node.proxy.http1.body_framing import LAST_CHUNK, BodyReader, encode_chunk, 
 from node.proxy.http1.header_parser import Field, HeadScanner, ResponseHead, parse_response_head
 from node.proxy.http2.header_translation import request_bytes, response_fields
 from node.proxy.http2.send_queue import SendQueue
+from node.proxy.http2.wide_windows import WideWindow
 from node.proxy.transport.buffered_socket import BufferedSocket
 
 _HEAD_BYTES_MAX: Final = 128 * 1024
@@ -29,6 +30,11 @@ class StreamConnection(Protocol):
     @property
     def outbox(self) -> SendQueue:
         """The queue of outgoing frames."""
+        ...
+
+    @property
+    def wide_window(self) -> WideWindow:
+        """The window for a large upload."""
         ...
 
     def open_inner(self) -> BufferedSocket:
@@ -111,6 +117,7 @@ class Stream:
 
     async def _upload(self, wire: BufferedSocket, is_chunked: bool) -> None:
         frames = self._connection.frames
+        passed_bytes = 0
         try:
             while True:
                 while self._chunks:
@@ -119,6 +126,9 @@ class Stream:
                         await wire.send(encode_chunk(piece) if is_chunked else piece)
                     self.untaken -= length
                     frames.acknowledge_received_data(length, self.number)
+                    passed_bytes += length
+                    if not self._is_whole:
+                        self._connection.wide_window.offer(self.number, passed_bytes)
                     self._connection.outbox.wake()
                 if self._is_whole:
                     break

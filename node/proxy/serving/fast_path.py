@@ -25,7 +25,7 @@ from node.proxy.serving.fast_parser import PlainReader, PlainRequest
 from node.proxy.serving.fast_path_rejections import try_reject
 from node.proxy.serving.fast_path_upstream import FastExchange, FastPathContext, FastPathProgress, Handover
 from node.proxy.shared_state import ProxyState
-from node.proxy.transport.buffered_socket import READ_BYTES, BufferedSocket, Connected, probe_half_closed, reset_socket
+from node.proxy.transport.buffered_socket import READ_BYTES, BufferedSocket, Connected, reset_socket
 from node.proxy.transport.epoll_reactor import BROKEN, ENDED, READABLE, WRITABLE, Reactor
 from node.proxy.transport.splice_pipes import PipePool
 from node.proxy.transport.tls_server_socket import TlsSocket
@@ -148,6 +148,11 @@ class FastConnection:
         elif isinstance(self.socket, TlsSocket) and self.socket.has_more:
             self._lane.reactor.guarded(self._read)  # already read from the kernel, so epoll will not report it
 
+    @property
+    def has_ended(self) -> bool:
+        """Whether the client has stopped sending."""
+        return self._has_ended
+
     def on_client(self, mask: int) -> None:
         """Handle an epoll event on the client socket."""
         if mask & ENDED:
@@ -158,8 +163,6 @@ class FastConnection:
             if mask & READABLE:
                 self._read()
         else:
-            if mask & ENDED:
-                probe_half_closed(self.socket)
             if mask & READABLE:
                 self._is_readable = True
             if mask & WRITABLE:

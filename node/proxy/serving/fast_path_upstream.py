@@ -23,7 +23,7 @@ from node.proxy.routing.route_table import Route, Target
 from node.proxy.serving.fast_parser import PlainReader, PlainRequest, PlainResponse
 from node.proxy.serving.fast_path_rejections import encode_rejection
 from node.proxy.shared_state import ProxyState
-from node.proxy.transport.buffered_socket import READ_BYTES, BufferedSocket, Connected, is_secure
+from node.proxy.transport.buffered_socket import HALF_CLOSED_S, READ_BYTES, BufferedSocket, Connected, is_secure
 from node.proxy.transport.epoll_reactor import BROKEN, READABLE, WRITABLE, Reactor
 from node.proxy.transport.splice_pipes import Pipe, PipePool
 from orca.model.failover import WriteHold
@@ -75,6 +75,11 @@ class Client(Protocol):
     @property
     def origin(self) -> Origin:
         """The origin of the request."""
+        ...
+
+    @property
+    def has_ended(self) -> bool:
+        """Whether the client has stopped sending."""
         ...
 
     def on_complete(self, *, is_last: bool) -> None:
@@ -218,11 +223,17 @@ class FastExchange:
     def expire(self, now: float) -> None:
         """Enforce deadlines; `now` is trio time."""
         waited_s = now - self._since
-        if self._state is _WAITING:
+        is_app_silent = self._state is _WAITING or (self._state is _RELAYING and not self._has_unsent_output())
+        if is_app_silent and waited_s > HALF_CLOSED_S and self._client.has_ended:
+            self._lose_client()
+        elif self._state is _WAITING:
             if waited_s > (self._route_timeout_s() or self._tools.limits.response_timeout_s) - EXPIRE_INTERVAL_S:
                 self._hand_over()  # the slow path waits out the rest precisely
         elif self._state is _RELAYING and waited_s > max(self._tools.limits.stall_timeout_s, self._route_timeout_s()):
             self._abort_response()
+
+    def _has_unsent_output(self) -> bool:
+        return bool(self._output) or (self._pipe is not None and self._pipe.held > 0)
 
     def _route_timeout_s(self) -> float:
         """Return 0 if the route sets none."""

@@ -29,10 +29,14 @@ WATCH_AFTER_S: Final = 0.2
 
 RESET_POLL_S: Final = 1.0
 """Polling interval for resets on a socket that has unread bytes or is half-closed."""
+HALF_CLOSED_S: Final = 5.0
+"""How long a client that has stopped sending waits for a silent app, before it counts as gone.
+
+Nearly always it has left, but only a send would prove that. A script may half-close after its request, and still read.
+"""
 
 _RESET_ON_CLOSE: Final = struct.pack("ii", 1, 0)
 _FLUSH_ON_CLOSE: Final = struct.pack("ii", 0, 0)
-_PROBE_HALF_CLOSED_S: Final = 5
 _LINGER_BYTES_MAX: Final = 4 * 1024 * 1024
 
 
@@ -57,17 +61,6 @@ def reset_socket(connected: Connected) -> None:
     with contextlib.suppress(OSError):
         connected.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
     connected.close()
-
-
-def probe_half_closed(connected: Connected) -> None:
-    """Find out whether a peer that has stopped sending still reads. If not, its host resets the connection.
-
-    Otherwise only a send would reveal that, so a silent stream would outlive its client until the route's timeout.
-    """
-    bare = connected.bare if isinstance(connected, TlsSocket) else connected
-    with contextlib.suppress(OSError):
-        bare.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, _PROBE_HALF_CLOSED_S)
-        bare.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
 
 
 class BufferedSocket:
@@ -180,21 +173,17 @@ class BufferedSocket:
         return received
 
     async def wait_reset(self) -> None:
-        """Wait until the peer resets the connection, without consuming its data.
-
-        A half-close does not count: the peer may still be reading (RFC 9112 §9.6).
-        """
+        """Wait until the peer resets the connection, or has been half-closed for `HALF_CLOSED_S`. Consumes no data."""
         try:
             await trio.lowlevel.wait_readable(self.socket)
         except trio.ClosedResourceError, OSError:
             return
 
         # Unread bytes keep the socket readable, so this has to poll.
-        is_probing = False
-        while not self.is_reset():
-            if not is_probing and self._has_event(select.POLLRDHUP):
-                probe_half_closed(self.socket)
-                is_probing = True
+        gone_at = math.inf
+        while not self.is_reset() and trio.current_time() < gone_at:
+            if gone_at == math.inf and self._has_event(select.POLLRDHUP):
+                gone_at = trio.current_time() + HALF_CLOSED_S
             await trio.sleep(RESET_POLL_S)
 
     def is_reset(self) -> bool:

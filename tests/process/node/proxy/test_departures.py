@@ -3,6 +3,8 @@
 import pytest
 import trio
 
+from node.proxy.serving import fast_path_upstream
+from node.proxy.transport import buffered_socket
 from node.proxy.transport.buffered_socket import RESET_POLL_S, WATCH_AFTER_S
 from tests.support.node.proxy.proxy_world import OK, Peer, World, length_of, proxy_world, until
 
@@ -88,6 +90,31 @@ async def test_reset_in_a_pause_of_the_response_frees_the_target() -> None:
         await client.until(b"data\r\n")
         await trio.sleep(2 * WATCH_AFTER_S)
         client.reset()
+        await assert_let_go(world)
+
+
+@pytest.mark.parametrize("start", [b"", b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n4\r\ndata\r\n"])
+@pytest.mark.parametrize("is_fast_path", [False, True])
+async def test_app_learns_that_its_client_has_closed_a_long_poll_or_a_quiet_stream(start, is_fast_path, monkeypatch):
+    async def quiet(peer: Peer) -> None:
+        while b"/quiet" not in await peer.head():
+            await peer.send(OK)
+        await peer.send(start)
+        await peer.rest()
+
+    for module in (buffered_socket, fast_path_upstream):
+        monkeypatch.setattr(module, "HALF_CLOSED_S", 0.2)
+    async with proxy_world() as world:
+        upstream = await world.serve_by(quiet)
+        client = await world.client()
+        if is_fast_path:  # it needs a pooled connection
+            await client.send(GET)
+            await client.answer()
+        await client.send(GET.replace(b"/", b"/quiet", 1))
+        await until(lambda: b"/quiet" in upstream.received)
+        if start:
+            await client.until(b"data\r\n")
+        await client.stream.aclose()
         await assert_let_go(world)
 
 

@@ -15,8 +15,10 @@ import trio
 
 from node.proxy.errors import BadHeadError
 from node.proxy.http1.header_parser import Field
+from node.proxy.http2.connection import CONNECTION_WINDOW_BYTES
 from node.proxy.http2.frame_limiter import FRAMES_MAX, FRAMES_PER_S, frame_limiter
 from node.proxy.http2.header_translation import request_bytes
+from node.proxy.http2.wide_windows import EXTRA_BYTES
 from node.proxy.limits import ProxyLimits
 from tests.process.node.proxy.tls_world import TlsPeer, connect, show
 from tests.support.certificates import TestAuthority
@@ -124,6 +126,26 @@ async def test_requests_are_served_and_the_replica_gets_the_client_address(autho
         assert upstream.received.count(b"X-Forwarded-Proto: https\r\n") == 3
         assert upstream.received.count(b"X-Forwarded-For: 127.0.0.1\r\n") == 3
         assert world.proxy.stats().requests == 3
+
+
+@pytest.mark.parametrize(("free_bytes", "is_wide"), [(EXTRA_BYTES, True), (EXTRA_BYTES - 1, False)])
+async def test_upload_gets_a_wide_window_from_the_budget_and_returns_it(authority, free_bytes, is_wide) -> None:
+    async def swallow(peer: Peer) -> None:
+        await peer.head()
+        await peer.until(b"0\r\n\r\n")
+        await peer.send(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok")
+
+    async with proxy_world() as world:
+        await world.serve_by(swallow)
+        budget = world.proxy._traffic.window_budget
+        budget.free_bytes = free_bytes
+        client = await speak(world, authority)
+        assert await client.answer(await client.ask(body=b"x" * 1_000_000)) == ("200", b"ok")
+        assert (client.frames.outbound_flow_control_window > CONNECTION_WINDOW_BYTES) == is_wide
+        assert budget.free_bytes == free_bytes - EXTRA_BYTES * is_wide
+
+        await client.peer.tls.aclose()
+        await until(lambda: budget.free_bytes == free_bytes)
 
 
 async def test_request_line_is_repaired_as_in_http_1(authority: TestAuthority) -> None:
