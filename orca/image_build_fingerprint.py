@@ -42,6 +42,16 @@ class BuildSource(NamedTuple):
     frontends: tuple[str, ...] = ()
 
 
+class Entry(NamedTuple):
+    """One entry of a context. `identity` has its kind, mode, link target and the hash of its content."""
+
+    identity: tuple[bytes, int, str, str]
+    size: int
+
+
+Entries = dict[str, Entry]
+
+
 def bounded_members(archive: tarfile.TarFile) -> Iterator[tarfile.TarInfo]:
     """Yield the entries of a context. Raises PayloadTooLargeError: a small archive can expand without limit."""
     size = 0
@@ -63,12 +73,14 @@ def read_source(context: IO[bytes], build: ImageBuild) -> BuildSource:
     The digest is empty if the source does not determine the result: the archive is unreadable, the engine fetches a
     URL, or the cache is turned off.
     """
-    return read_context(context, build)[0]
+    return read_context(context, build, {})[0]
 
 
-def read_context(context: IO[bytes], build: ImageBuild) -> tuple[BuildSource, str]:
-    """Like `read_source`, but also return a digest of the context alone, which all builds of one directory share."""
-    entries: dict[str, tuple[bytes, int, str, str]] = {}
+def read_context(context: IO[bytes], build: ImageBuild, entries: Entries) -> tuple[BuildSource, str]:
+    """Like `read_source`, but also return a digest of the context alone, which all builds of one directory share.
+
+    `entries` are those that the archive leaves out. This adds the others.
+    """
     options = build.options
     dockerfile = options.dockerfile_text.encode()
     try:
@@ -80,10 +92,12 @@ def read_context(context: IO[bytes], build: ImageBuild) -> tuple[BuildSource, st
                     content.update(chunk)
                     if path == posixpath.normpath(build.dockerfile):
                         dockerfile = dockerfile or chunk
-                entries[path] = (member.type, member.mode & _MODE_MASK, member.linkname, content.hexdigest())
+                identity = (member.type, member.mode & _MODE_MASK, member.linkname, content.hexdigest())
+                entries[path] = Entry(identity, member.size)
     except tarfile.TarError, EOFError, zlib.error:
         return BuildSource("", ()), ""
-    shared = hashlib.sha256(ascii((options.url, sorted(entries.items()))).encode()).hexdigest()
+    listed = sorted((path, entry.identity) for path, entry in entries.items())
+    shared = hashlib.sha256(ascii((options.url, listed)).encode()).hexdigest()
     bases = images_used(dockerfile, build.args, options)
     downloads = _downloads(dockerfile, build)
     named = _SYNTAX.findall(_text_of(dockerfile))
@@ -92,7 +106,7 @@ def read_context(context: IO[bytes], build: ImageBuild) -> tuple[BuildSource, st
         return BuildSource("", bases, downloads, frontends), shared
     # Submodules and additional contexts have a `.git` of their own.
     ignored = {"."} if re.search(rb"\bgit\b", dockerfile) else {".", ".git"}
-    kept = sorted(item for item in entries.items() if ignored.isdisjoint(item[0].split("/")))
+    kept = [item for item in listed if ignored.isdisjoint(item[0].split("/"))]
     # The digest is stored in the cluster, so it must reveal nothing about a secret. Docker's cache ignores them too.
     public = msgspec.structs.replace(
         options, secrets=dict.fromkeys(options.secrets, b""), ssh_keys={}, tags=(), cache_from=(), pull=False

@@ -35,7 +35,7 @@ from orca.client.typed_streams import Guarded, build_lines, events, line_items, 
 from orca.client.volumes import VolumeCalls
 from orca.client.webhooks import WebhookCalls
 from orca.http import Connect, Headers, HttpStream
-from orca.model.build import BUILD_MEDIA, BUILD_PROJECT_HEADER
+from orca.model.build import BUILD_MEDIA, BUILD_PROJECT_HEADER, CLAIM_HEADER, ContextClaim, ContextListing
 from orca.model.certificate_view import CertificatesReply, UseIssuerRequest
 from orca.model.core_api_view import (
     ChangeReply,
@@ -394,6 +394,13 @@ class NodeClient(NodeReads, CallGroup):
         )
         return reply.status == 201
 
+    async def stream_blob(self, digest: BlobDigest, chunks: AsyncIterator[bytes]) -> None:
+        """Upload a blob that is not in memory."""
+        headers = (("content-type", "application/octet-stream"),)
+        target = f"/v1/blobs/{quote(digest, safe=':')}"
+        async with open_stream(self._caller, "PUT", target, headers, chunks, timeout_s=BLOB_TIMEOUT_S):
+            pass
+
     # Streams
 
     @contextlib.asynccontextmanager
@@ -479,6 +486,10 @@ class NodeClient(NodeReads, CallGroup):
         ):
             yield self._guarded(items)
 
+    async def claim_context(self, listing: ContextListing) -> ContextClaim:
+        """Return which entries of a context the next build must send."""
+        return await self._call("POST", "/v1/build-contexts", ContextClaim, listing, timeout_s=BLOB_TIMEOUT_S)
+
     @contextlib.asynccontextmanager
     async def build(self, tar: AsyncIterator[bytes], request: ImageBuild) -> AsyncGenerator[AsyncIterator[str]]:
         """Build an image from a tar stream and yield the builder's output. The iterator raises if the build fails."""
@@ -495,6 +506,8 @@ class NodeClient(NodeReads, CallGroup):
             headers = (*headers, (BUILD_PROJECT_HEADER, request.project))
         if request.ticket:
             headers = (*headers, (TICKET_HEADER, str(request.ticket)))
+        if request.claim:
+            headers = (*headers, (CLAIM_HEADER, request.claim))
         if request.logins:
             headers = (*headers, (BUILD_LOGINS_HEADER, base64.b64encode(msgspec.json.encode(request.logins)).decode()))
 

@@ -70,10 +70,16 @@ class CallGroup:
 
 @asynccontextmanager
 async def open_stream(
-    caller: Caller, method: str, target: str, headers: Headers = (), body: bytes | AsyncIterator[bytes] = b""
+    caller: Caller,
+    method: str,
+    target: str,
+    headers: Headers = (),
+    body: bytes | AsyncIterator[bytes] = b"",
+    *,
+    timeout_s: float | None = None,
 ) -> AsyncGenerator[HttpStream]:
     """Stream a response. Raises the node's error for a status of 400 or more. Not retried."""
-    async with caller.open(method, target, headers=headers, body=body) as stream:
+    async with caller.open(method, target, headers=headers, body=body, timeout_s=timeout_s) as stream:
         if stream.status >= 400:
             async with rejecting_old_node(caller):
                 raise decode_error(stream.status, await stream.read(ERROR_BYTES_MAX), f"{method} {target}")

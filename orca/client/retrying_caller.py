@@ -95,14 +95,21 @@ class Caller:
 
     @contextlib.asynccontextmanager
     async def open(
-        self, method: str, target: str, *, headers: Headers, body: bytes | AsyncIterator[bytes]
+        self,
+        method: str,
+        target: str,
+        *,
+        headers: Headers,
+        body: bytes | AsyncIterator[bytes],
+        timeout_s: float | None = None,
     ) -> AsyncGenerator[HttpStream]:
         """Stream the response, whatever its status. Not retried."""
+        timeout_s = timeout_s or self._timeout_s
         async with contextlib.AsyncExitStack() as stack:
             try:
                 stream = await stack.enter_async_context(
                     self._streams.stream(
-                        method, target, headers=(*self._headers, *headers), body=body, timeout_s=self._timeout_s
+                        method, target, headers=(*self._headers, *headers), body=body, timeout_s=timeout_s
                     )
                 )
             except NodeSilentError as error:
@@ -110,7 +117,7 @@ class Caller:
             except trio.BrokenResourceError as error:
                 raise unreachable(self._address, CLOSED) from error
             except trio.TooSlowError as error:
-                raise unreachable(self._address, f"no response within {self._timeout_s:g} s") from error
+                raise unreachable(self._address, f"no response within {timeout_s:g} s") from error
             except OSError as error:
                 raise unreachable(self._address, reason_of(error)) from error
             yield stream

@@ -1,7 +1,7 @@
 """`orca deploy`: submit specs and wait until they are healthy."""
 
 from collections import Counter
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import aclosing
 from typing import Final
 
@@ -9,8 +9,8 @@ import msgspec
 import trio
 
 from orca.client import NodeClient
-from orca.commands.build_context import build_chunks
 from orca.commands.build_requests import in_build_order, request_of
+from orca.commands.build_upload import archive_chunks, missing_entries
 from orca.commands.change_outcome import ChangeOutcome, finish
 from orca.commands.consent import Consent
 from orca.commands.preview_waiter import wait_for_previews
@@ -18,6 +18,7 @@ from orca.commands.progress import BlobUploaded, BuildLine, BuildStarted, Report
 from orca.commands.protection_waiter import wait_for_protection
 from orca.commands.rollout_tracker import goals_of
 from orca.commands.rollout_waiter import WaitOutcome
+from orca.commands.spooled_blob import SpooledBlob
 from orca.commands.undone_release import Confirm, deploy_risks
 from orca.commands.update_waiter import wait_for_update
 from orca.errors import ConsentRequiredError, InvalidRequestError, InvalidSpecError, OrcaError, Problem
@@ -42,6 +43,8 @@ class DeployInput(msgspec.Struct, frozen=True, kw_only=True):
 
     specs: tuple[ServiceSpec, ...]
     blobs: dict[BlobDigest, bytes] = {}
+    archives: dict[BlobDigest, SpooledBlob] = {}
+    """The blobs with the files of the project's directories, which may be large."""
     secrets: dict[SecretId, bytes] = {}
     builds: tuple[BuildSpec, ...] = ()
     warnings: tuple[str, ...] = ()
@@ -123,7 +126,7 @@ async def deploy_services(
         plan = await client.plan(msgspec.structs.replace(request, builds=unbuilt, variables={}))
         await consent.obtain([harm.text for harm in (*given.harms, *plan.harms)], report)
 
-    await upload_blobs(client, given.blobs, report)
+    await upload_blobs(client, {**given.blobs, **given.archives}, report)
     builds = await trio.to_thread.run_sync(in_build_order, given.builds)
     for image, count in Counter(parse_reference(build.image).name for build in builds).items():
         if count > 1:
@@ -200,12 +203,15 @@ async def _follow(
     return msgspec.structs.replace(outcome, failover=views)
 
 
-async def upload_blobs(client: NodeClient, blobs: dict[BlobDigest, bytes], report: Report) -> None:
+async def upload_blobs(client: NodeClient, blobs: Mapping[BlobDigest, bytes | SpooledBlob], report: Report) -> None:
     """Upload the blobs that the node does not have."""
     for digest, content in blobs.items():
         is_new = not await client.has_blob(digest)
-        if is_new:
+        if is_new and isinstance(content, bytes):
             await client.put_blob(digest, content)
+        elif is_new and isinstance(content, SpooledBlob):
+            async with aclosing(content.chunks()) as chunks:
+                await client.stream_blob(digest, chunks)
         report(BlobUploaded(digest=digest, bytes_total=len(content), is_new=is_new))
 
 
@@ -214,9 +220,10 @@ async def _build(
 ) -> None:
     report(BuildStarted(tag=build.image, context=build.context))
     request = msgspec.structs.replace(await trio.to_thread.run_sync(request_of, build), logins=logins, ticket=ticket)
+    request, entries = await missing_entries(client, build, request)
     last: list[str] = []
     try:
-        async with aclosing(build_chunks(build, request)) as tar, client.build(tar, request) as lines:
+        async with aclosing(archive_chunks(entries)) as tar, client.build(tar, request) as lines:
             async for line in lines:
                 last = [*last[1 - BUILD_LINES_KEPT :], line]
                 report(BuildLine(tag=build.image, text=line))

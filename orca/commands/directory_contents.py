@@ -3,16 +3,16 @@
 Tracked files go with every revision. Untracked ones go only to a new directory, and only with the user's consent.
 """
 
-import hashlib
 import os
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, field
-from functools import cached_property
+from functools import cached_property, partial
 from pathlib import Path
-from typing import Final
+from typing import IO, Final
 
 from orca.commands import local_files
 from orca.commands.local_files import LocalFile, Parts
+from orca.commands.spooled_blob import SpooledBlob
 from orca.errors import InvalidRequestError, PayloadTooLargeError
 from orca.model.ids import BlobDigest
 from orca.model.sources.directories import NO_FILES, Checkout, ProjectDirectory, Seed
@@ -30,15 +30,15 @@ class Contents:
 
     seed: Seed | None = None
     files: dict[str, BlobDigest] = field(default_factory=dict)
-    blobs: dict[BlobDigest, bytes] = field(default_factory=dict)
+    blobs: dict[BlobDigest, SpooledBlob] = field(default_factory=dict)
     warnings: list[str] = field(default_factory=list)
     harm: str = ""
 
-    def add_blob(self, content: bytes) -> BlobDigest:
-        """Have the deploy upload `content`."""
-        digest = BlobDigest(f"sha256:{hashlib.sha256(content).hexdigest()}")
-        self.blobs[digest] = content
-        return digest
+    def add_blob(self, pack: Callable[[IO[bytes]], None]) -> BlobDigest:
+        """Have the deploy upload what `pack` writes."""
+        blob = SpooledBlob(pack)
+        self.blobs[blob.digest] = blob
+        return blob.digest
 
 
 @dataclass
@@ -72,7 +72,7 @@ class LocalDirectory:
             files = local_files.within_limit(local_files.walk(self.root))
             untracked = [file for file in files if self._is_untracked(file)]
             digest = local_files.seed_digest(untracked if sends_tracked else files)
-            archive = None if is_plan else contents.add_blob(local_files.pack_seed(files))
+            archive = None if is_plan else contents.add_blob(partial(local_files.pack_seed, files))
         except OSError as error:
             message = f"{self._name} is new, and its files cannot be sent: {error.filename}: {error.strerror}"
             raise InvalidRequestError(message, hint=f"make them readable, or {_MOVE_AWAY}") from error
@@ -145,7 +145,7 @@ class LocalDirectory:
             if manifest == self._earlier.get(below):
                 blob = self.place.sent[below].blob
             else:
-                blob = contents.add_blob(local_files.pack_manifest(self.root / below, manifest))
+                blob = contents.add_blob(partial(local_files.pack_manifest, self.root / below, manifest))
             contents.files[below] = blob
             manifests[blob] = encode_manifest(manifest)
         return manifests

@@ -36,8 +36,10 @@ class IgnoreRules:
         self._matcher = re2.Set.FullMatchSet(options)
         self._exceptions: dict[int, str] = {}
         self._applied_to_directory: dict[str, list[int]] = {"": []}
+        lines = _pattern_lines(text)
+        self._is_empty = not lines
 
-        for index, (number, line) in enumerate(_pattern_lines(text)):
+        for index, (number, line) in enumerate(lines):
             pattern = line.removeprefix("!")
             try:
                 self._matcher.Add(_expression(pattern))
@@ -58,6 +60,8 @@ class IgnoreRules:
 
     def excludes(self, path: str) -> bool:
         """Return whether the relative, `/`-separated `path` is excluded."""
+        if self._is_empty:
+            return False
         directory = path.rpartition("/")[0]
         unknown = []
         while directory not in self._applied_to_directory:

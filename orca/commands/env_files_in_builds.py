@@ -79,10 +79,12 @@ def without_env_files(build: BuildSpec, tracked: TrackedFiles, env_files: Collec
 
 def _untracked_env_files(build: BuildSpec, tracked: TrackedFiles, env_files: Collection[Path]) -> Iterator[str]:
     root = Path(build.context)
-    for path in context_paths(build):
-        is_env_file = path in env_files
-        if not (is_env_file or path.name == ".env" or path.name.startswith(".env.")):
+    named = set(map(str, env_files))
+    for text in context_paths(build):
+        is_env_file, name = text in named, text.rpartition("/")[2]
+        if not (is_env_file or name == ".env" or name.startswith(".env.")):
             continue
+        path = Path(text)
         # What a dependency brings along, as in node_modules, has none of the project's secrets.
         is_own = path.is_relative_to(root) and (path.parent == root or tracked.is_tracked(path.parent))
         if is_own and not path.is_dir() and not tracked.is_tracked(path, is_env_file=is_env_file):

@@ -8,7 +8,7 @@ import tarfile
 import zipfile
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import IO, Final, NamedTuple
 
 from orca import safe_paths
 from orca.errors import ConflictError, PayloadTooLargeError
@@ -21,6 +21,7 @@ ARCHIVE_BYTES_MAX: Final = 250 * 2**20
 """An archive is one blob, and so this is a little less than a node accepts."""
 _ENTRY_BYTES: Final = 4 * tarfile.BLOCKSIZE  # the headers and the padding of an entry
 _PERMISSIONS_MAX: Final = 20
+_CHUNK_BYTES: Final = 2**20
 Parts = tuple[str, ...]
 
 
@@ -97,13 +98,11 @@ def seed_digest(files: Iterable[LocalFile]) -> str:
     return f"sha256:{digest.hexdigest()}" if has_files else ""
 
 
-def pack_seed(files: Iterable[LocalFile]) -> bytes:
-    """Return `files` as a tar archive, with their modes and numeric owners."""
-    buffer = io.BytesIO()
-    with tarfile.open(fileobj=buffer, mode="w") as tar:
+def pack_seed(files: Iterable[LocalFile], output: IO[bytes]) -> None:
+    """Write `files` as a tar archive, with their modes and numeric owners."""
+    with tarfile.open(fileobj=output, mode="w") as tar:
         for file in files:
             tar.add(file.path, "/".join(("files", *file.parts)), recursive=False, filter=_without_owner_names)
-    return buffer.getvalue()
 
 
 def _without_owner_names(member: tarfile.TarInfo) -> tarfile.TarInfo:
@@ -127,19 +126,26 @@ def describe(files: Iterable[LocalFile], *, is_from_git: bool) -> dict[bytes, Se
     return described
 
 
-def pack_manifest(root: Path, manifest: Manifest) -> bytes:
-    """Return the blob of `manifest`, whose files are at `root`. Raises ConflictError if one has changed meanwhile."""
-    buffer = io.BytesIO()
-    with zipfile.ZipFile(buffer, "w") as archive:
+def pack_manifest(root: Path, manifest: Manifest, output: IO[bytes]) -> None:
+    """Write the blob of `manifest`, whose files are at `root`. Raises ConflictError if one has changed meanwhile."""
+    with zipfile.ZipFile(output, "w") as archive:
         archive.writestr(zipfile.ZipInfo(MANIFEST_MEMBER), encode_manifest(manifest))
         by_content = {file.sha256: (name, file) for name, file in sorted(manifest.files.items())}
         for sha256, (name, file) in by_content.items():
             path = root / os.fsdecode(name)
-            content = safe_paths.link_target(path) if file.is_link else path.read_bytes()
-            if hashlib.sha256(content).digest() != sha256:
+            member = zipfile.ZipInfo(sha256.hex())
+            member.compress_type, member.compress_level = zipfile.ZIP_DEFLATED, 1
+
+            found = hashlib.sha256()
+            with (
+                io.BytesIO(safe_paths.link_target(path)) if file.is_link else path.open("rb") as content,
+                archive.open(member, "w") as packed,
+            ):
+                while chunk := content.read(_CHUNK_BYTES):
+                    found.update(chunk)
+                    packed.write(chunk)
+            if found.digest() != sha256:
                 raise ConflictError(f"{path} changed while it was read; nothing was changed", hint="deploy again")
-            archive.writestr(zipfile.ZipInfo(sha256.hex()), content, zipfile.ZIP_DEFLATED, compresslevel=1)
-    return buffer.getvalue()
 
 
 def notable_permissions(files: Iterable[LocalFile], mounted: Iterable[Parts]) -> dict[str, Permissions]:

@@ -23,7 +23,7 @@ def own_files(read: Iterable[Path], mounted: Iterable[Path], builds: Sequence[Bu
     paths = {_real(path) for path in read}
     for build in builds:
         paths.update(map(_real, local_paths(build)))
-        paths.update(_real(path.parent) / path.name for path in context_paths(build))
+        paths.update(_real(path.parent) / path.name for path in map(Path, context_paths(build)))
     for root in set(map(_real, mounted)):
         paths.add(root)
         for directory, directories, files in os.walk(root):

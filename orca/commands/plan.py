@@ -6,8 +6,8 @@ import trio
 from msgspec.structs import replace
 
 from orca.client import NodeClient
-from orca.commands.build_context import source_digest
 from orca.commands.build_requests import bases_of, in_build_order
+from orca.commands.build_upload import source_digest
 from orca.commands.deploy import DeployInput, DeployOptions, deploy_request
 from orca.commands.progress import Report, SpecWarning
 from orca.errors import InvalidRequestError

@@ -203,7 +203,7 @@ def _with_contents(
     return replace(
         given,
         specs=specs,
-        blobs=given.blobs | contents.blobs,
+        archives=given.archives | contents.blobs,
         seeds=given.seeds if contents.seed is None else given.seeds | {place.path: contents.seed},
         warnings=(*given.warnings, *contents.warnings),
         harms=(*given.harms, *harms),

@@ -5,12 +5,14 @@ from typing import Annotated, Final
 import msgspec
 from msgspec import Meta
 
-from orca.model.ids import ServiceId
+from orca.model.ids import ProjectName, ServiceId
 from orca.model.spec import Ulimit
 
 BUILD_MEDIA: Final = "application/vnd.orca.build"
 """A build request whose body is `BuildOptions` as one line of JSON, followed by the tar archive."""
 BUILD_PROJECT_HEADER: Final = "orca-project"
+CLAIM_HEADER: Final = "orca-context-claim"
+STAMP_BYTES: Final = 12
 CONTEXTS_DIRECTORY: Final = ".orca-contexts"
 """Directory of the archive that has the local additional contexts, each under its index."""
 SECRET_BYTES_MAX: Final = 500 * 1024
@@ -85,3 +87,27 @@ class BuildSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
     options: BuildOptions = BuildOptions()
     directories: tuple[str, ...] = ()
     left_out: tuple[str, ...] = ()
+
+
+class ContextListing(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """The entries of the context from which the image `tag` is about to be built.
+
+    `stamps` has 12 bytes for each entry, which must change whenever the entry does, and always for the Dockerfile.
+    `other_count` is the number of local additional contexts.
+    """
+
+    tag: Annotated[str, Meta(min_length=1, max_length=255)]
+    project: ProjectName | None = None
+    other_count: Annotated[int, Meta(ge=0, le=1000)] = 0
+    stamps: bytes
+
+
+class ContextClaim(msgspec.Struct, frozen=True, kw_only=True):
+    """The indexes of the entries that the node lacks.
+
+    The build sends only those, in that order, with `claim` in the header `orca-context-claim`. If `claim` is empty, the
+    node keeps no contexts, and the build sends all entries.
+    """
+
+    claim: str = ""
+    missing: list[int] = []

@@ -467,7 +467,8 @@ class ImageBuild(msgspec.Struct, frozen=True, kw_only=True):
     `dockerfile` is a path in the tar and `target` a build stage, by default the last. `logins` are credentials for its
     base images, by registry. `project` selects stored logins and cache mounts. The node sets `is_confined` for a caller
     that is limited to projects, and with it the `registries` that the build may pull from besides the default.
-    The deploy with the same `ticket` gets this image, even if another build takes its name.
+    The deploy with the same `ticket` gets this image, even if another build takes its name. With a `claim`, the tar has
+    only the entries that the node lacks; see `ContextClaim`.
     """
 
     tag: str
@@ -480,3 +481,4 @@ class ImageBuild(msgspec.Struct, frozen=True, kw_only=True):
     is_confined: bool = False
     registries: tuple[str, ...] = ()
     ticket: int = 0
+    claim: str = ""

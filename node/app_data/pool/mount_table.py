@@ -53,8 +53,8 @@ def _text(field: bytes) -> str:
 def mount_of(path: Path, mounts: Sequence[Mount]) -> Mount:
     """Return the mount that has `path`, which has no links."""
     # Of several at the same point, the latest hides the others.
-    containing = (mount for mount in reversed(mounts) if path.is_relative_to(mount.point))
-    return max(containing, key=lambda mount: len(mount.point.parts))
+    by_point = {mount.point: mount for mount in mounts}
+    return next(by_point[point] for point in (path, *path.parents) if point in by_point)
 
 
 def bind_mounts_from(directory: Path) -> tuple[tuple[Path, Path], ...]:

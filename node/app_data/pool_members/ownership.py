@@ -124,8 +124,10 @@ class Ownership:
                 await step()
             finally:
                 group = self._store.record.group
-                self.mounted = MountedVolumes(group.id, group.epoch, await self._mounts.usable())
-                self._publish()
+                mounted = MountedVolumes(group.id, group.epoch, await self._mounts.usable())
+                if mounted != self.mounted:
+                    self.mounted = mounted
+                    self._publish()
 
     async def _whenever(
         self, order_of: Callable[[FailoverGroup], object], perform: Callable[[FailoverGroup], Awaitable[None]]

@@ -85,7 +85,11 @@ class Kernel:
     async def precede_docker(self) -> None:
         """Keep Docker's rules from masquerading or dropping tunnel traffic. Raises RuntimeUnavailableError."""
         chains = self._chains
-        await run_command(_RESTORE, chains.priority_rules())
+        # Any write makes the node write its nftables tables again, since it could have been a reload.
+        first_rule = await run_command(_iptables("nat", "-S", "POSTROUTING", "1"))
+        if first_rule.split()[-2:] != ["-j", chains.source]:
+            await run_command(_RESTORE, chains.priority_rules())
+
         # On a kernel without the raw table, Docker has no rules there either.
         if not await succeeds(_iptables("raw", "-C", "PREROUTING", "-j", chains.raw)):
             await succeeds(_RESTORE, chains.raw_rules())

@@ -49,6 +49,7 @@ from node.runtime.docker.engine.response_parser import (
 from node.runtime.docker.engine.sdk_threads import SdkPool
 from node.runtime.docker.engine.trial_container import TrialContainer
 from node.runtime.docker.errors import DockerApiError, as_error
+from node.runtime.docker.image.context_tree import ContextTree
 from node.runtime.docker.image.durability import ImageDurability
 from node.runtime.docker.image.inventory import ImageInventory
 from node.runtime.docker.image.pull_and_build import Images
@@ -813,6 +814,8 @@ class DockerRuntime:
             raise self._convert_error(record, "measure", refusal) from refusal
         return read_stats(allocation, self._clock.wall(), reply)
 
-    def build(self, tar: BinaryIO | Path, request: ImageBuild) -> AbstractAsyncContextManager[AsyncIterator[str]]:
-        """Build an image on this node from a tar of its directory; see `Images.build`."""
-        return self.images.build(tar, request)
+    def build(
+        self, files: BinaryIO | Path | ContextTree, request: ImageBuild
+    ) -> AbstractAsyncContextManager[AsyncIterator[str]]:
+        """Build an image on this node from its context, or a tar of it; see `Images.build`."""
+        return self.images.build(files, request)

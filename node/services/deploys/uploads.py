@@ -7,8 +7,10 @@ from pathlib import Path
 
 from node.cluster.replication.blob_sharing import BlobSharing
 from node.store.blobs import BlobStore
+from node.workloads.images.builder import ImageBuilder
 from node.workloads.images.setup import ImageService
 from orca.errors import NotAvailableError
+from orca.model.build import ContextClaim, ContextListing
 from orca.model.core_api_view import ImageBuild
 from orca.model.ids import BlobDigest
 
@@ -39,11 +41,18 @@ class Uploads:
         """Return whether this node has the blob."""
         return self.blobs.has(digest)
 
+    async def claim_context(self, listing: ContextListing) -> ContextClaim:
+        """Return which entries of a context the next build must send. Raises NotAvailableError without Docker."""
+        return await self._builder().claim_context(listing)
+
     def build(self, tar: AsyncIterator[bytes], request: ImageBuild) -> AbstractAsyncContextManager[AsyncIterator[str]]:
         """Build an image on this node. Raises NotAvailableError without Docker."""
+        return self._builder().build(tar, request)
+
+    def _builder(self) -> ImageBuilder:
         if self.images.builder is None:
             raise NotAvailableError(
                 "cannot build images: Docker is disabled on this node",
                 hint="connect to a node that has it; a witness does not",
             )
-        return self.images.builder.build(tar, request)
+        return self.images.builder

@@ -12,7 +12,7 @@ from node.api.query_param_types import BuildQuery
 from node.api.routing import BUILD_BYTES_MAX, JSON_BYTES_MAX, Call, NoBody, check_content_type, decode_json
 from node.workloads.images.build_permissions import check_confined_options, project_of_name
 from orca.errors import UNREADABLE, InvalidRequestError, PayloadTooLargeError
-from orca.model.build import BUILD_MEDIA, BUILD_PROJECT_HEADER, BuildOptions
+from orca.model.build import BUILD_MEDIA, BUILD_PROJECT_HEADER, CLAIM_HEADER, BuildOptions
 from orca.model.core_api_view import ImageBuild
 from orca.model.deploy_ticket import TICKET_HEADER
 from orca.model.ids import ProjectName
@@ -26,7 +26,7 @@ _ARGUMENT_NAME: Final = re.compile(r"\w[\w.-]*")
 async def read_build_request(call: Call[BuildQuery, NoBody]) -> tuple[ImageBuild, AsyncIterator[bytes]]:
     """Return the build and the stream of its archive. Raises ForbiddenError before reading the archive."""
     media, query = check_content_type(call.request, BUILD_MEDIA_TYPES), call.query
-    project = _project(call.caller, call.request.header(BUILD_PROJECT_HEADER), query.tag)
+    project = project_of_build(call.caller, call.request.header(BUILD_PROJECT_HEADER), query.tag)
     body = _Body(call.request.chunks(BUILD_BYTES_MAX))
     build = ImageBuild(
         tag=query.tag,
@@ -38,12 +38,13 @@ async def read_build_request(call: Call[BuildQuery, NoBody]) -> tuple[ImageBuild
         project=project,
         is_confined=bool(call.caller.projects),
         ticket=_ticket(call.request.header(TICKET_HEADER) or "0"),
+        claim=call.request.header(CLAIM_HEADER) or "",
     )
     check_confined_options(build)
     return build, body
 
 
-def _project(caller: Caller, named: str | None, tag: str) -> ProjectName | None:
+def project_of_build(caller: Caller, named: str | None, tag: str) -> ProjectName | None:
     """Return the project of the build. The header that names it is optional."""
     if not named:
         return (project_of_name(tag, caller.projects) or caller.projects[0]) if caller.projects else None

@@ -33,7 +33,7 @@ from node.cluster.endpoints.secrets import check_secrets, forward_to_member
 from node.cluster.secrets import SecretControl
 from node.services.deploys.executor import Deploys
 from node.services.deploys.uploads import Uploads
-from node.services.endpoints.build_request import BUILD_MEDIA_TYPES, read_build_request
+from node.services.endpoints.build_request import BUILD_MEDIA_TYPES, project_of_build, read_build_request
 from node.services.host_access_policy import check_confined
 from node.services.previews.data import RemotePlan
 from node.workloads.endpoints.registries import RegistryEndpoints
@@ -55,6 +55,7 @@ from orca.errors import (
     UnsupportedMediaTypeError,
 )
 from orca.http import Response, StreamResponse
+from orca.model.build import ContextClaim, ContextListing
 from orca.model.core_api_view import ChangeReply, DeployRequest, ImageBuild
 from orca.model.deploy_ticket import TicketReply
 from orca.model.ids import BlobDigest, NodeId, ProjectName, display_name
@@ -216,6 +217,17 @@ class DeployEndpoints:
         if not self.uploads.has_blob(digest):
             raise NotFoundError(f"blob {digest} not found on this node")
         return Response()
+
+    @_route(
+        "POST",
+        "/v1/build-contexts",
+        Permission(DEPLOYER, Scope.SPECS),
+        summary="Find out which files of a build context the node still has from the last build",
+        errors=(RuntimeFailedError, RuntimeUnavailableError),
+    )
+    async def claim_context(self, call: Call[NoQuery, ContextListing]) -> ContextClaim:
+        project = project_of_build(call.caller, call.body.project, call.body.tag)
+        return await self.uploads.claim_context(msgspec.structs.replace(call.body, project=project))
 
     @_route(
         "POST",

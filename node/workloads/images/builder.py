@@ -1,25 +1,28 @@
 """Build images on this node and record the source of each."""
 
 from collections.abc import AsyncGenerator, AsyncIterator, Collection
-from contextlib import aclosing, asynccontextmanager
+from contextlib import aclosing, asynccontextmanager, nullcontext
 from dataclasses import dataclass
 from tempfile import TemporaryFile
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, BinaryIO, Final
 
 import msgspec
 import trio
 
 from consensus.driver import ReplicaDriver
 from node.core.egress import ALLOW_HINT, Egress
+from node.runtime.docker.image.context_tree import ContextTree
 from node.runtime.image_identity import LocalImage
 from node.workloads.images.base_images_from_build_log import BuildInputs
 from node.workloads.images.build_permissions import check_name, check_no_downloads
+from node.workloads.images.kept_contexts import KeptContexts
 from node.workloads.images.pin_policy import is_image_id, needs_registry_consent
 from node.workloads.images.registry_logins import RegistryLogins
 from node.workloads.images.registry_manifest_client import fetch_pin
 from node.workloads.images.registry_preflight import check_plain_names, pull_problem
 from orca.errors import ConflictError, ForbiddenError, OrcaError, RuntimeFailedError
-from orca.image_build_fingerprint import BuildSource, chained_digest, read_context
+from orca.image_build_fingerprint import BuildSource, Entries, chained_digest, read_context
+from orca.model.build import ContextClaim, ContextListing
 from orca.model.core_api_view import ImageBuild
 from orca.model.ids import ProjectName
 from orca.model.image_pin import ImagePin, image_of, pin_of, without_alias
@@ -61,6 +64,7 @@ class ImageBuilder:
         self._records: dict[str, BuildRecord] = {}
         self._by_ticket: dict[tuple[int, ProjectName | None, str], BuildRecord] = {}
         self._naming = trio.Lock()
+        self.contexts = KeptContexts()
 
     def latest(self, image: str) -> BuildRecord | None:
         """Return the last build of `image` since this node started."""
@@ -79,15 +83,17 @@ class ImageBuilder:
             if latest := self.latest(without_alias(image_of(spec))):
                 latest.is_deployed |= not latest.ticket or latest.origin.fingerprint == pin_of(spec).fingerprint
 
+    async def claim_context(self, listing: ContextListing) -> ContextClaim:
+        """Return which entries of a context the next build must send. The classic builder needs all."""
+        await self._docker.wait_for_engine()
+        if await self._docker.images.why_no_buildkit():
+            return ContextClaim()
+        return await self.contexts.claim(listing)
+
     @asynccontextmanager
     async def build(self, tar: AsyncIterator[bytes], request: ImageBuild) -> AsyncIterator[AsyncIterator[str]]:
         """Build `request` from `tar` and yield the engine's output by line; see `DockerRuntime.build`."""
-        with TemporaryFile(prefix="orca-build-") as spool:
-            async for chunk in tar:
-                await trio.to_thread.run_sync(spool.write, chunk)
-            spool.seek(0)
-            source, context = await trio.to_thread.run_sync(read_context, spool, request)
-            spool.seek(0)
+        async with self._received(tar, request) as (files, source, context):
             request = await self._with_stored_logins(request, source)
             notes = []
             if request.is_confined:
@@ -103,10 +109,29 @@ class ImageBuilder:
             before = await self._docker.inventory.ids()
             async with (
                 self._docker.inventory.building() as result,
-                self._docker.build(spool, _with_tag(request, result)) as lines,
+                self._docker.build(files, _with_tag(request, result)) as lines,
                 aclosing(self._follow(notes, lines, request, source, context, before, result)) as followed,
             ):
                 yield followed
+
+    @asynccontextmanager
+    async def _received(
+        self, tar: AsyncIterator[bytes], request: ImageBuild
+    ) -> AsyncIterator[tuple[BinaryIO | ContextTree, BuildSource, str]]:
+        """Yield the files of a build, with what `read_context` returns for them."""
+        async with self.contexts.claimed(request) if request.claim else nullcontext() as kept:
+            with TemporaryFile(prefix="orca-build-") as spool:
+                async for chunk in tar:
+                    await trio.to_thread.run_sync(spool.write, chunk)
+                spool.seek(0)
+
+                if kept is not None:
+                    source, context = await trio.to_thread.run_sync(kept.complete, spool, request)
+                    yield kept.tree, source, context
+                else:
+                    source, context = await trio.to_thread.run_sync(read_context, spool, request, Entries())
+                    spool.seek(0)
+                    yield spool, source, context
 
     def _check_own_bases(self, request: ImageBuild, source: BuildSource) -> None:
         """Raise ConflictError if a later deploy has replaced a base image that this deploy built."""

@@ -75,9 +75,10 @@ class ImageService:
 
     def tasks(self, changed: Wakeup, unused_kept_s: float) -> Tasks:
         """Return the background tasks. `changed` is signalled when the state or the membership changes."""
-        if self._docker is None:
+        if self._docker is None or self.builder is None:
             return {}
         return {
+            "build contexts": self.builder.contexts.run,
             "image pinning": partial(pin_running_images, self._node, self._replica, self.lookup, self._clock, changed),
             "image replication": partial(self._replication.run, changed),
             "image collection": partial(collect_images, self._replica, self._docker.inventory, unused_kept_s),

@@ -147,6 +147,26 @@ def test_image_is_built_once_and_after_the_image_that_it_uses(node, project):
     assert node.cli("plan", str(project.path)).out.count("to be built") == 3
 
 
+@pytest.mark.long
+def test_later_builds_of_a_large_context_get_its_changes(node, project):
+    project.compose(".")
+    modules = {f"modules/{number // 20}/{number}.js": str(number) for number in range(600)}
+    project.write({"Dockerfile": f"{FROM}COPY . /app\n", "version": "1", **modules})
+    project.deploy(node).good()
+    first = project.container(node)
+    project.deploy(node).good()
+    assert project.container(node) == first
+
+    project.write({"version": "2"})
+    (project.path / "modules/0/0.js").unlink()
+    project.deploy(node).good()
+    assert project.shell(node, "cat /app/version; echo; find /app/modules -type f | wc -l") == ["2", "599"]
+
+    node.stop()
+    assert not leftovers(node)
+    node.start()
+
+
 def test_failed_or_interrupted_build_leaves_nothing_behind(node, project):
     project.compose(".")
     project.write({"Dockerfile": f"{FROM}RUN echo the reason; exit 3\n"})

@@ -21,7 +21,8 @@ from node.core.listen_addresses import join_host_port
 from node.core.system_calls import create_memory_file
 from node.runtime.docker.container.create_request import normalised_image
 from node.runtime.docker.engine.connection import EngineAddress, deadline
-from node.runtime.docker.image.build_directory import BuildDirectory, unpack
+from node.runtime.docker.image.build_directory import BuildDirectory
+from node.runtime.docker.image.context_tree import ContextTree
 from orca.buildx_install import DEBIAN_12_COMMAND
 from orca.child_processes import kill_group, reap
 from orca.errors import InvalidRequestError, RuntimeFailedError
@@ -69,19 +70,23 @@ async def why_no_buildkit(engine: EngineAddress) -> str:
 
 @asynccontextmanager
 async def buildkit_build(
-    engine: EngineAddress, tar: BinaryIO | Path, request: ImageBuild, logins: Mapping[str, Any]
+    engine: EngineAddress, files: BinaryIO | Path | ContextTree, request: ImageBuild, logins: Mapping[str, Any]
 ) -> AsyncIterator[AsyncIterator[str]]:
     """Build like `Images.build`. `logins` are in the engine's format."""
     options = request.options
     async with _Command(engine, logins).running() as command:
         root = command.directory
-        context, others = root / "context", [root / f"context-{n}" for n in range(len(options.local_contexts))]
-        await trio.to_thread.run_sync(unpack, tar, context, others)
+        if isinstance(files, ContextTree):
+            tree = files
+        else:
+            tree = ContextTree(root, len(options.local_contexts))
+            await trio.to_thread.run_sync(tree.unpack, files)
+        context = tree.main
         dockerfile = await trio.to_thread.run_sync(_prepare, root, context, request)
         if request.is_confined:
             policy = command.share(msgspec.json.encode(_source_policy(request)))
             command.environment["EXPERIMENTAL_BUILDKIT_SOURCE_POLICY"] = policy
-        local = dict(zip(options.local_contexts, map(str, others), strict=True))
+        local = dict(zip(options.local_contexts, map(str, tree.others), strict=True))
         flags = [f"--{name}={value}" for name, value in _flags(request, local, command.share)]
         try:
             process = await command.start("build", *flags, f"--file={dockerfile}", "--", options.url or str(context))

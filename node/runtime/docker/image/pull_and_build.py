@@ -23,6 +23,7 @@ from node.runtime.docker.engine.sdk_threads import SdkPool
 from node.runtime.docker.engine.stream_frames import JsonLines
 from node.runtime.docker.errors import DockerApiError, as_error, image_error
 from node.runtime.docker.image.buildkit import BUILD_SILENCE_MAX_S, INSTALL_HINT, buildkit_build, why_no_buildkit
+from node.runtime.docker.image.context_tree import ContextTree
 from node.runtime.docker.image.durability import ImageDurability
 from node.runtime.docker.image.inventory import ImageInventory
 from node.runtime.docker.registry_auth import Login, all_logins, find_login, stored_login
@@ -286,8 +287,14 @@ class Images:
                         shown = summed
                         progress(shown)
 
+    async def why_no_buildkit(self) -> str:
+        """Return the reason why builds use the classic builder; empty if they do not."""
+        return "" if self._buildkit_worked else await why_no_buildkit(self._engine.address)
+
     @asynccontextmanager
-    async def build(self, tar: BinaryIO | Path, request: ImageBuild) -> AsyncIterator[AsyncIterator[str]]:
+    async def build(
+        self, files: BinaryIO | Path | ContextTree, request: ImageBuild
+    ) -> AsyncIterator[AsyncIterator[str]]:
         """Build an image, yielding the builder's output lines; the image exists once they are exhausted.
 
         Raises RuntimeFailedError with the failed step's message, at the latest after the last line. Exiting the context
@@ -295,21 +302,23 @@ class Images:
         """
         self._calls.require_open()
         logins = await self._calls.query("registry_auth", partial(all_logins, request.logins))
-        problem = "" if self._buildkit_worked else await why_no_buildkit(self._engine.address)
+        problem = await self.why_no_buildkit()
         self._buildkit_worked = False
         if not problem:
-            async with buildkit_build(self._engine.address, tar, request, logins) as lines:
+            async with buildkit_build(self._engine.address, files, request, logins) as lines:
                 yield lines
             self._buildkit_worked = True
             await self._durability.sync()
             return
+        if isinstance(files, ContextTree):
+            raise RuntimeFailedError(f"cannot build image {request.tag}: {problem}", hint="deploy again")
         if essential := request.options.essential():
             raise RuntimeFailedError(
                 f"cannot build image {request.tag}: these options need BuildKit: {', '.join(essential)}; {problem}",
                 hint=INSTALL_HINT,
             )
         try:
-            async with self._classic_build(tar, request, logins, problem) as lines:
+            async with self._classic_build(files, request, logins, problem) as lines:
                 yield lines
         except DockerApiError as refusal:
             error = as_error(refusal, f"build image {request.tag}")

@@ -112,6 +112,7 @@ def wishes_about(project: str, name: str) -> dict[str, dict[str, object]]:
     source = {"repository": "https://git.example/x", "domain": "x.example", "secret": "s" * 16}
     return {
         "PUT /v1/channels/{channel}": {"address": "json://127.0.0.1/x"},
+        "POST /v1/build-contexts": {"tag": f"{project}-x", "project": project, "stamps": ""},
         "POST /v1/removals": {"services": [f"{project}/{name}"]},
         "POST /v1/silences": {"reason": "x", "ttl_s": 60, "service": f"{project}/{name}"},
         "PUT /v1/registries/{registry}": {"project": project, "credentials": {"username": "u", "password": "p"}},

@@ -10,10 +10,11 @@ import tarfile
 import pytest
 import trio
 
-from node.runtime.docker.image.build_directory import unpack
 from node.runtime.docker.image.buildkit import _prepare
-from orca.commands.build_context import build_chunks
+from node.runtime.docker.image.context_tree import ContextTree
+from orca.commands.build_context import context_entries
 from orca.commands.build_requests import request_of
+from orca.commands.build_upload import archive_chunks
 from orca.model.build import BuildSpec
 from tests.support.docker_compose import write_files
 
@@ -95,7 +96,7 @@ def build_of(root):
 
 async def sent_by_orca(root):
     build = build_of(root)
-    return b"".join([chunk async for chunk in build_chunks(build, request_of(build))])
+    return b"".join([chunk async for chunk in archive_chunks(context_entries(build, request_of(build)))])
 
 
 @pytest.mark.parametrize("seed", SEEDS)
@@ -126,5 +127,5 @@ async def test_node_builds_with_the_ignore_file_that_docker_chooses(tmp_path, fi
 
     request = request_of(build_of(root))
     context = tmp_path / "context"
-    await trio.to_thread.run_sync(unpack, io.BytesIO(await sent_by_orca(root)), context, ())
+    await trio.to_thread.run_sync(ContextTree(tmp_path, 0).unpack, io.BytesIO(await sent_by_orca(root)))
     assert docker_build(context, _prepare(tmp_path, context, request)) == docker_build(root)

@@ -114,6 +114,7 @@ EXPECTED_ROUTES = {
     "GET /v1/allocations/{id}/files", "PUT /v1/allocations/{id}/files", "GET /v1/allocations/{id}/files/stat",
     "GET /v1/services/{project}/{name}/blobs/{digest}",
     "PUT /v1/blobs/{digest}", "HEAD /v1/blobs/{digest}",
+    "POST /v1/build-contexts",
     "POST /v1/builds", "GET /v1/nodes", "GET /v1/quorum", "POST /v1/quorum/recover", "GET /v1/gossip",
     "POST /v1/gossip/pause", "POST /v1/gossip/resume",
     "POST /v1/gossip/events", "GET /v1/gossip/keys", "GET /v1/gossip/key", "POST /v1/gossip/keys/rotate",

@@ -92,3 +92,27 @@ async def test_write_after_a_reload_leaves_no_rule_of_the_earlier_daemon(iptable
     await kernel.forward(PRESENT)
     assert await kernel.is_intact()
     assert ":1111" not in str(iptables.tables)
+
+
+async def test_source_rules_are_moved_only_when_another_rule_precedes_them(iptables, monkeypatch):
+    kernel = await started_daemon(PRESENT)
+    writes = []
+
+    async def run(command, text=""):
+        if command[0] == "iptables-restore":
+            writes.append(text)
+            return ""
+        return f"-A POSTROUTING {iptables.tables['nat']['POSTROUTING'][0]}\n"
+
+    async def has_raw_rule(command):
+        return True
+
+    monkeypatch.setattr(commands, "run_command", run)
+    monkeypatch.setattr(commands, "succeeds", has_raw_rule)
+    await kernel.precede_docker()
+    assert writes == []
+
+    iptables.tables["nat"]["POSTROUTING"].insert(0, "-s 172.18.0.0/16 -j MASQUERADE")
+    await kernel.precede_docker()
+    assert len(writes) == 1
+    assert "-I POSTROUTING" in writes[0]

@@ -8,7 +8,8 @@ import tempfile
 import pytest
 import trio
 
-from node.runtime.docker.image.build_directory import BuildDirectory, unpack
+from node.runtime.docker.image.build_directory import BuildDirectory
+from node.runtime.docker.image.context_tree import ContextTree
 from orca.errors import InvalidRequestError, PayloadTooLargeError
 
 FILE, DIRECTORY, LINK, HARD_LINK = tarfile.REGTYPE, tarfile.DIRTYPE, tarfile.SYMTYPE, tarfile.LNKTYPE
@@ -32,12 +33,12 @@ async def test_modes_times_links_and_additional_contexts_are_kept(tmp_path):
         ("python", LINK, "/usr/bin/python3"),
         (".orca-contexts/0/lib", FILE, ""),
     )
-    await trio.to_thread.run_sync(unpack, tar, tmp_path / "main", [tmp_path / "other"])
-    assert sorted(one.name for one in (tmp_path / "main").iterdir()) == ["bin", "python", "same"]
-    status = (tmp_path / "main/same").stat()
+    await trio.to_thread.run_sync(ContextTree(tmp_path, 1).unpack, tar)
+    assert sorted(one.name for one in (tmp_path / "context").iterdir()) == ["bin", "python", "same"]
+    status = (tmp_path / "context/same").stat()
     assert (status.st_mode & 0o777, int(status.st_mtime)) == (0o750, 1000)
-    assert str((tmp_path / "main/python").readlink()) == "/usr/bin/python3"
-    assert (tmp_path / "other/lib").is_file()
+    assert str((tmp_path / "context/python").readlink()) == "/usr/bin/python3"
+    assert (tmp_path / "context-0/lib").is_file()
 
 
 @pytest.mark.parametrize(
@@ -57,7 +58,7 @@ async def test_archive_cannot_reach_outside_its_directory(tmp_path, entries):
     (outside / "old").touch()
     before = outside.stat(), (outside / "old").stat()
     with pytest.raises(InvalidRequestError):
-        await trio.to_thread.run_sync(unpack, archive(*entries), tmp_path / "main", [])
+        await trio.to_thread.run_sync(ContextTree(tmp_path, 0).unpack, archive(*entries))
     assert (outside.stat(), (outside / "old").stat()) == before
 
 
@@ -65,8 +66,8 @@ async def test_archive_that_expands_beyond_the_limit_is_not_unpacked(tmp_path):
     member = tarfile.TarInfo("huge")
     member.size = 2**40
     with pytest.raises(PayloadTooLargeError):
-        await trio.to_thread.run_sync(unpack, io.BytesIO(member.tobuf()), tmp_path / "main", [])
-    assert not (tmp_path / "main/huge").exists()
+        await trio.to_thread.run_sync(ContextTree(tmp_path, 0).unpack, io.BytesIO(member.tobuf()))
+    assert not (tmp_path / "context/huge").exists()
 
 
 def test_directory_of_a_killed_node_is_removed_and_that_of_a_long_build_is_not(tmp_path, monkeypatch):

@@ -2,7 +2,9 @@
 
 import io
 import posixpath
+import random
 import tarfile
+import tracemalloc
 
 import pytest
 import trio
@@ -41,10 +43,14 @@ def load(*paths, cluster=None, **options):
     return trio.run(load_for_cluster, cluster or NewProject(), list(map(str, paths)), file_options, Upload()).given
 
 
+async def content_of(blob):
+    return b"".join([chunk async for chunk in blob.chunks()])
+
+
 def sent(given):
     """Return the files that the one directory starts with, and those that later deploys update."""
     (seed,) = given.seeds.values()
-    with tarfile.open(fileobj=io.BytesIO(given.blobs[seed.archive])) as tar:
+    with tarfile.open(fileobj=io.BytesIO(trio.run(content_of, given.archives[seed.archive]))) as tar:
         first = {member.name.removeprefix("files/") for member in tar if not member.isdir()}
     (manifest,) = seed.checkout.manifests.values()
     return first, {path.decode() for path in decode_manifest(manifest).files}
@@ -103,3 +109,17 @@ def test_pwd_is_the_working_directory_for_a_named_file_and_stays_absolute_elsewh
     (spec,) = load(compose_files=("deploy/compose.yaml",), environment={"PWD": str(tmp_path)}).specs
     assert (spec.mounts[0].source, spec.env["HERE"]) == ("../app.conf", str(tmp_path))
     assert spec.mounts[0].content is not None
+
+
+def test_large_directory_is_not_held_in_memory(tmp_path):
+    write_files(tmp_path, {"compose.yaml": APP, "web.env": ""})
+    (tmp_path / "video").write_bytes(random.Random(0).randbytes(2**20) * 24)
+
+    tracemalloc.start()
+    try:
+        given = load(tmp_path)
+        _, peak_bytes = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert [len(blob) > 24 * 2**20 for blob in given.archives.values()] == [True, True]
+    assert peak_bytes < 12 * 2**20

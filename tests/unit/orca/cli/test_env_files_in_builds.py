@@ -29,7 +29,7 @@ def write(directory, files):
 def sent(project):
     """Return the env files that the build gets, and whether there is a warning about the others."""
     given = load(project)
-    names = {path.name for path in context_paths(*given.builds)}
+    names = {path.rpartition("/")[2] for path in context_paths(*given.builds)}
     assert ".env.example" in names
     return names & ENV_FILES, any("built without" in warning for warning in given.warnings)
 

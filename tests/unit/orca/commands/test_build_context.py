@@ -8,9 +8,12 @@ from pathlib import Path
 import pytest
 
 from node.runtime.volume_directory import VolumeDirectory
-from orca.commands.build_context import context_chunks
+from orca.commands.build_context import context_entries
+from orca.commands.build_upload import archive_chunks
 from orca.commands.dockerignore import IgnoreRules
 from orca.errors import InvalidRequestError
+from orca.model.build import BuildSpec
+from orca.model.core_api_view import ImageBuild
 from tests.support.docker_compose import write_files
 
 
@@ -48,7 +51,9 @@ def test_ignore_rules_hold_as_the_builder_documents_them(rules: str, path: str, 
 
 
 async def tar_of(root: Path, dockerfile: str = "Dockerfile") -> tarfile.TarFile:
-    content = b"".join([chunk async for chunk in context_chunks(root, dockerfile)])
+    build = BuildSpec(service="shop/web", image="shop-web", context=str(root))
+    entries = context_entries(build, ImageBuild(tag=build.image, dockerfile=dockerfile))
+    content = b"".join([chunk async for chunk in archive_chunks(entries)])
     return tarfile.open(fileobj=io.BytesIO(content))
 
 
