@@ -12,6 +12,7 @@ from simulations.bench import (
     compose_plan_time,
     consensus,
     container_recovery_time,
+    distant_upload,
     gossip,
     idle_resource_usage,
     leader_failover,
@@ -31,6 +32,7 @@ BENCHES: Final[dict[str, Callable[[], list[Measurement]]]] = {
     "gossip": gossip.main,
     "plan": compose_plan_time.main,
     "proxy": proxy.main,
+    "upload": distant_upload.main,
     "wasm": wasm.measure,
 }
 

@@ -33,7 +33,7 @@ class IgnoresPositions:
     """Promotes any guarantor instead of the one with the most WAL."""
 
     @staticmethod
-    def put(_guarantors: object, finals: Mapping[str, WalPosition], _preferred: object, _unfit: object) -> str:
+    def put(_guarantors: object, finals: Mapping[str, WalPosition], *_tie_breakers: object) -> str:
         """Choose by name."""
         return min(finals)
 

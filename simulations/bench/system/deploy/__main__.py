@@ -14,6 +14,8 @@ totals. Container starts take much of the shared cores, so the control plane mat
   at a time. Clients send 200 requests per second (`--rate`), each on a new connection. A request fails unless it gets
   status 200 within 2 s.
 - `source`: one changed source line, until it is served. The peer is Compose on one host.
+- `builds`: `orca deploy --detach` and `docker build` on one host, with 50,000 small files in the context.
+- `copies`: `cp`, `logs` and the first files of a mounted directory, on one host. The peer is Docker's command line.
 - `host-death`: a host other than the leader loses power. Timed until ten replicas on the others have responded, and
   until the last failed request to the two remaining proxies, or to the tasks that Swarm lists.
 - `leader-death`: the leader loses power. Timed until a survivor accepts a new service, with 2 s per attempt.
@@ -29,7 +31,7 @@ from typing import Final
 
 from simulations.bench.docker_sandbox import why_no_engine
 from simulations.bench.report import Measurement, print_progress, show
-from simulations.bench.system.deploy import parts, source_change
+from simulations.bench.system.deploy import large_inputs, parts, source_change
 from simulations.bench.system.deploy.clusters import Cluster, OrcaCluster, OverlaySwarmCluster, SwarmCluster, clean
 from simulations.bench.system.deploy.parts import HOSTS, RATE, Results, Users
 from tests.support.hosts.cluster import powered_off_cluster
@@ -42,6 +44,7 @@ SWARM: Final = "Swarm"
 OVERLAY: Final = "Swarm, overlay"
 ENGINES: Final = "engines alone"
 COMPOSE: Final = "Compose, one host"
+DOCKER: Final = "Docker"
 GOALS: Final = {
     ("create 10", SWARM): 1.0,
     ("create 50", SWARM): 1.0,
@@ -53,6 +56,8 @@ GOALS: Final = {
     ("update 10, 5 at a time", SWARM): 0.7,
     ("update 10, 1 at a time, with a health check", SWARM): 0.8,
     (source_change.CHANGE, COMPOSE): 2.0,
+    (large_inputs.SECOND_BUILD, DOCKER): 2.0,
+    (large_inputs.BUILD_BESIDE, DOCKER): 2.0,
     ("host death, 10 replicas respond again", SWARM): 0.5,
     ("host death, last request failed", SWARM): 0.1,
     ("leader death, next service accepted", SWARM): 0.1,
@@ -80,6 +85,8 @@ TRIALS: Final[dict[str, dict[str, Trial]]] = {
     "services": _against_swarm(parts.services),
     "update": _against_swarm(parts.update),
     "source": {ORCA: _on(OrcaCluster, source_change.on_orca), COMPOSE: source_change.on_compose},
+    "builds": {ORCA: large_inputs.builds_on_orca, DOCKER: large_inputs.builds_on_docker},
+    "copies": {ORCA: large_inputs.copies_on_orca, DOCKER: large_inputs.copies_on_docker},
     "host-death": _against_swarm(parts.host_death),
     "leader-death": _against_swarm(parts.leader_death),
 }

@@ -67,7 +67,7 @@ class Project:
         return {CHANGE: serves_since - began, COMMAND: time.monotonic() - began}
 
 
-def _use_engines_buildx(host: Host) -> None:
+def use_engines_buildx(host: Host) -> None:
     """Give both contenders the buildx of the engine's release. Compose needs 0.17 or later."""
     plugin = f"{HOME}/.docker/cli-plugins/docker-buildx"
     host.run("mount", "--bind", str(current_docker_directory() / "bin/docker-buildx"), plugin).good()
@@ -75,13 +75,13 @@ def _use_engines_buildx(host: Host) -> None:
 
 def on_orca(_cluster: Cluster, hosts: Sequence[Host], users: Users) -> Results:
     """Change a project with one replica for each host, behind the ingress."""
-    _use_engines_buildx(hosts[0])
+    use_engines_buildx(hosts[0])
     settings = f"    expose: [{PORT}]\n    deploy: {{replicas: {HOSTS}}}\n    labels: {{orca.path: /}}\n"
     return Project(hosts, ("orca", "deploy"), settings, 80).change(users)
 
 
 def on_compose(hosts: Sequence[Host], users: Users) -> Results:
     """Change one container with a published port, on the first host."""
-    _use_engines_buildx(hosts[0])
+    use_engines_buildx(hosts[0])
     command = ("docker", "compose", "up", "--build", "--detach")
     return Project(hosts[:1], command, f'    ports: ["{PORT}:{PORT}"]\n', PORT).change(users)
