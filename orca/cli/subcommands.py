@@ -59,7 +59,6 @@ _ROWS_BY_GROUP = {
     ),
     "Data": (
         ("volume", "data.volumes", "List, move and remove volumes."),
-        ("disk", "data.disk", "Show what uses each node's disk, and how to free it."),
         ("backup", "data.backups", "Create, verify and restore encrypted backups."),
         ("restore", "data.restore", "Return a project or a volume to an earlier time."),
         ("switchover", "data.switchover", "Move a project or a replicated database to a standby."),
@@ -91,6 +90,7 @@ _ROWS_BY_GROUP = {
         ("routes", "ingress.routes_and_maintenance", "List ingress routes and their replicas."),
         ("logs", "replicas.logs", "Show the logs of a project, service or replica."),
         ("stats", "monitoring.status_commands", "Show CPU, memory and network usage."),
+        ("disk", "data.disk", "Show what uses each node's disk, and how to free it."),
         ("events", "monitoring.events", "Show cluster events."),
         ("ask", "alerting.ask", "Answer a question about the cluster."),
         ("alerts", "alerting.alerts", "List, explain, acknowledge and silence alerts."),

@@ -181,16 +181,17 @@ def test_unchanged_image_costs_no_manifest_get(node, run, internal):
         assert internal.manifest_gets() == gets
 
 
-def test_plan_and_doctor_name_the_public_port(node, run):
+def test_new_port_is_planned_behind_the_firewall_and_doctor_names_it(node, run):
     public, private = free_port(), free_port()
     text = worker("db", "sleep 1", replicas=0, more=f'ports = ["{public}:5432", "127.0.0.1:{private}:5432"]')
-    assert f"0.0.0.0:{public} → 5432/tcp is open to everyone" in run("plan", text).good().out
+    assert "despite the host's firewall" not in run("plan", text).good().out
     (plan,) = run("plan", text, "--json").good().json()["services"]
-    assert [one["host_port"] for one in plan["public_ports"]] == [public]
+    assert not plan.get("public_ports")
     assert {str(public), str(private)} <= {one["after"] for one in plan["fields"]}
     run("deploy", text).good()
     (finding,) = (one for one in node.cli("--json", "doctor").json()["findings"] if one["subject"] == "blog/db")
-    assert f"publishes 0.0.0.0:{public}/tcp to everyone" in finding["message"]
+    assert f"{public} to everyone whom its node's firewall lets in" in finding["message"]
+    assert str(private) not in finding["message"]
 
 
 def test_ports_of_orca_and_of_other_projects_cannot_be_taken(node, run):

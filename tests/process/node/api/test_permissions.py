@@ -72,11 +72,12 @@ def test_only_harmless_routes_are_public_and_every_write_has_an_audit_name() -> 
         "DELETE /v1/sso/session",
     }
     for key, rule in RULES.items():
-        is_question = key in {"POST /v1/plan", "POST /v1/projects/{project}/directories"}
+        is_question = key in {"POST /v1/plan", "POST /v1/projects/{project}/directories", "POST /v1/build-contexts"}
         is_change = key.split()[0] not in {"GET", "HEAD"} and not is_question
         # Git asks `info/refs` whether it may push, and goes no further when it may not.
         tells_of_itself = (
-            key.endswith(("/exec", "/attach", "/files", "/info/refs", "/ports/{port}")) or key == "GET /v1/gossip/key"
+            key.endswith(("/exec", "/attach", "/files", "/earlier-files", "/info/refs", "/ports/{port}"))
+            or key == "GET /v1/gossip/key"
         )
         assert bool(rule.action) == (is_change or tells_of_itself), key
         assert not is_change or key in own_session or rule.role in {ApiRole.DEPLOYER, ApiRole.ADMIN}, key
@@ -130,6 +131,8 @@ async def call(address: Address, route: Route, token: str, project: str = "defau
     target += {"/v1/builds": f"?tag={project}-x", f"/v1/allocations/{REPLICA}/exec": "?command=true"}.get(target, "")
     target += f"?project={project}" if route.key == "DELETE /v1/registries/{registry}" else ""
     target += "?path=/etc" if "/files" in target else ""
+    target += f"?name={name}&path=/etc" if "/earlier-files" in target else ""
+    target += "&version=part-a" if route.path.endswith(("/earlier-files", "/earlier-files/entries")) else ""
     body: bytes | None = None
     media = "application/json"
     if route.path == "/v1/secrets" and route.method != "GET":
