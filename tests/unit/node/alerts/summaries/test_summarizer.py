@@ -34,11 +34,11 @@ class Node:
 
 
 @pytest.fixture
-async def node(nursery, autojump_clock):
+async def node(nursery):
     return Node(nursery)
 
 
-async def test_alert_does_not_wait_for_its_summary_and_keeps_its_finding(node):
+async def test_alert_does_not_wait_for_its_summary_and_keeps_its_finding(node, autojump_clock):
     node.writer.proceed = trio.Event()
     node.summarizer.request(SEALED, ("default",))
     await trio.sleep(100)
@@ -85,7 +85,7 @@ async def test_summary_of_an_incident_in_two_projects_is_not_given_to_a_caller_w
     assert node.summarizer.with_summary(SEALED).prose is None
 
 
-async def test_failure_is_reported_and_retried_after_a_pause(node):
+async def test_failure_is_reported_and_retried_after_a_pause(node, autojump_clock):
     node.writer.error = NotAvailableError("not enough memory")
     assert (await node.summary_of(SEALED)).note == "not enough memory"
 
