@@ -235,6 +235,8 @@ class Forwarding:
             self._can_cross_bridges = not await self._uses_nftables()
         # Docker's nftables rules drop what passes between bridges, whatever iptables accepts. The relay takes it then.
         await self._kernel.forward(table if self._can_cross_bridges else replace(table, multihomed=()))
+        if table.bridges - before.bridges:
+            await self._kernel.remove_stale_filters()
         if table.subnets and (table.bridges - before.bridges or not before.subnets):
             await self._kernel.precede_docker()
         self._published = table

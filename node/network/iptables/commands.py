@@ -6,6 +6,7 @@ Chains belong to a range of addresses and are replaced whole, so repeating a ste
 import contextlib
 import os
 import shutil
+import socket
 from collections.abc import Callable
 from ipaddress import IPv4Address, IPv4Network
 from typing import Final
@@ -15,7 +16,7 @@ from node.network.forwarding_table import Inherited, Table
 from node.network.host_commands import run_command, succeeds
 from node.network.iptables.port_bindings import PortBindings
 from node.network.iptables.rules import Chains, restore_input
-from node.network.iptables.verification import RulesByChain, has_rules, read_chains, with_checksum
+from node.network.iptables.verification import RulesByChain, has_rules, read_chains, stale_filters, with_checksum
 from orca.errors import RuntimeUnavailableError
 from orca.model.units import WallMs
 
@@ -94,6 +95,20 @@ class Kernel:
         if not await succeeds(_iptables("raw", "-C", "PREROUTING", "-j", chains.raw)):
             await succeeds(_RESTORE, chains.raw_rules())
             await succeeds(_iptables("raw", "-I", "PREROUTING", "-j", chains.raw))
+
+    async def remove_stale_filters(self) -> None:
+        """Delete Docker's rules that let only a bridge that is gone reach an address.
+
+        Saved rules bring them back, and Docker has forgotten them. A replica that gets the address on a new bridge
+        would never hear from its neighbours.
+        """
+        for program in ("iptables", "ip6tables"):
+            raw = [program, "--wait", "-t", "raw"]
+            with contextlib.suppress(RuntimeUnavailableError):  # without that table, there are no such rules
+                listing = await run_command([*raw, "-S", "PREROUTING"])
+                bridges = {name for _, name in socket.if_nameindex()}
+                for rule in stale_filters(listing, bridges):
+                    await succeeds([*raw, "-D", "PREROUTING", *rule.split()])
 
     async def is_intact(self) -> bool:
         """Return whether every chain is attached, and has the rules last written. Raises RuntimeUnavailableError."""

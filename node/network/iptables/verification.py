@@ -6,9 +6,13 @@ back. A flushed chain or a deleted rule shows in the number of rules.
 """
 
 import hashlib
-from collections.abc import Mapping, Sequence
+import re
+from collections.abc import Container, Mapping, Sequence
+from typing import Final
 
 type RulesByChain = Mapping[str, Sequence[str]]
+
+_DOCKERS_FILTER: Final = re.compile(r"-d \S+ ! -i (br-[0-9a-f]{12})( -p \w+ -m \w+ --dport \d+)? -j DROP")
 
 
 def with_checksum(chains: RulesByChain, checksum_chain: str) -> RulesByChain:
@@ -32,3 +36,9 @@ def has_rules(found: RulesByChain, written: RulesByChain, checksum_chain: str) -
     if found.get(checksum_chain) != written[checksum_chain]:
         return False
     return all(len(found.get(chain, ())) == len(rules) for chain, rules in written.items())
+
+
+def stale_filters(listing: str, bridges: Container[str]) -> list[str]:
+    """Return Docker's rules in a listing of the raw table that name a bridge other than `bridges`."""
+    filters = map(_DOCKERS_FILTER.fullmatch, read_chains(listing).get("PREROUTING", ()))
+    return [found[0] for found in filters if found and found[1] not in bridges]

@@ -34,6 +34,7 @@ class Host:
         directory.has_held_calls = lambda _: False
         containers = SimpleNamespace(attachments=lambda: {"db": DATABASE.attachments}, bridges=lambda _: {})
         self.bridges, self.precede_docker = SimpleNamespace(prepare=nothing), nothing
+        self.remove_stale_filters = nothing
         self.forwarding = Forwarding(
             directory, containers, self, SimpleNamespace(reachable=()), WatchedObservedTable(), SystemClock(),
             save_leases=self.save, uses_nftables=backend,

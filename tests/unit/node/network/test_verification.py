@@ -7,7 +7,7 @@ import pytest
 from node.network.forwarding_table import Table
 from node.network.iptables import commands
 from node.network.iptables.commands import Kernel
-from node.network.iptables.verification import read_chains
+from node.network.iptables.verification import read_chains, stale_filters
 
 RANGE = IPv4Network("198.18.0.0/16")
 PRESENT = Table(starting=(IPv4Address("198.18.0.9"),), sealed=frozenset({"br-web"}))
@@ -116,3 +116,17 @@ async def test_source_rules_are_moved_only_when_another_rule_precedes_them(iptab
     await kernel.precede_docker()
     assert len(writes) == 1
     assert "-I POSTROUTING" in writes[0]
+
+
+def test_only_dockers_filters_for_a_bridge_that_is_gone_are_stale():
+    stale = [
+        "-d 10.50.88.208/32 ! -i br-9c5ae2692914 -j DROP",
+        "-d 10.50.88.9/32 ! -i br-9c5ae2692914 -p tcp -m tcp --dport 80 -j DROP",
+    ]
+    others = [
+        "-d 10.50.88.208/32 ! -i br-20b24e27443e -j DROP",
+        "-d 127.0.0.1/32 ! -i lo -p tcp -m tcp --dport 5432 -j DROP",
+        "-d 10.8.0.0/24 ! -i wg0 -j DROP",
+    ]
+    listing = "".join(f"-A PREROUTING {rule}\n" for rule in (*others, *stale))
+    assert stale_filters(listing, {"br-20b24e27443e"}) == stale
