@@ -10,7 +10,8 @@ import secrets
 import shutil
 import tarfile
 from collections.abc import Generator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
+from itertools import groupby
 from pathlib import Path
 from typing import IO, Final
 
@@ -34,12 +35,17 @@ def extract(archive: IO[bytes], placement: Placement, *, has_root: bool, keeps_o
             extractor = _Extractor(tar, placement, has_root=has_root, keeps_owner=keeps_owner)
             members = [(extractor.parts_of(member.name), member) for member in tar]
             skipped = []
-            for parts, member in members:
-                current = os.path.join(placement.directory, *parts)  # noqa: PTH118
-                if member.isdev():
-                    skipped.append(current)
-                elif parts:
-                    extractor.create(parts, member)
+            # Opening a directory costs more than writing a small file, so neighbours share that.
+            for above, neighbours in groupby(members, key=lambda entry: entry[0][:-1]):
+                with ExitStack() as stack:
+                    parent = None
+                    for parts, member in neighbours:
+                        current = os.path.join(placement.directory, *parts)  # noqa: PTH118
+                        if member.isdev():
+                            skipped.append(current)
+                        elif parts:
+                            parent = stack.enter_context(extractor.opened(above)) if parent is None else parent
+                            extractor.create(parent, parts[-1], member)
             # Last, because a directory may be read-only, and adding an entry changes its time.
             for parts, member in reversed(members):
                 if parts and member.isdir():
@@ -65,25 +71,24 @@ class _Extractor:
             raise tarfile.TarError(f"{name!r} leads outside the destination")
         return tuple(filter(None, (self._placement.name, *parts[self._has_root :])))
 
-    def create(self, parts: _Parts, member: tarfile.TarInfo) -> None:
+    def create(self, parent: int, name: str, member: tarfile.TarInfo) -> None:
         """Create a directory, or else replace the entry atomically."""
-        with self._opened(parts[:-1]) as parent:
-            if member.isdir():
-                with suppress(FileExistsError):
-                    os.mkdir(parts[-1], 0o700, dir_fd=parent)
-                os.close(os.open(parts[-1], _DIRECTORY | os.O_NOFOLLOW, dir_fd=parent))
-                return
-            partial = f".orca-cp-{secrets.token_hex(8)}"
-            try:
-                self._write(parent, partial, member)
-                os.replace(partial, parts[-1], src_dir_fd=parent, dst_dir_fd=parent)
-            finally:
-                with suppress(FileNotFoundError):
-                    os.unlink(partial, dir_fd=parent)
+        if member.isdir():
+            with suppress(FileExistsError):
+                os.mkdir(name, 0o700, dir_fd=parent)
+            os.close(os.open(name, _DIRECTORY | os.O_NOFOLLOW, dir_fd=parent))
+            return
+        partial = f".orca-cp-{secrets.token_hex(8)}"
+        try:
+            self._write(parent, partial, member)
+            os.replace(partial, name, src_dir_fd=parent, dst_dir_fd=parent)
+        finally:
+            with suppress(FileNotFoundError):
+                os.unlink(partial, dir_fd=parent)
 
     def finish_directory(self, parts: _Parts, member: tarfile.TarInfo) -> None:
         """Set a directory's owner, mode and time."""
-        with self._opened(parts) as directory:
+        with self.opened(parts) as directory:
             self._set_attributes(directory, member)
 
     def _write(self, parent: int, name: str, member: tarfile.TarInfo) -> None:
@@ -93,7 +98,7 @@ class _Extractor:
                 os.chown(name, member.uid, member.gid, dir_fd=parent, follow_symlinks=False)
         elif member.islnk():
             *directories, target = self.parts_of(member.linkname)
-            with self._opened(tuple(directories)) as directory:
+            with self.opened(tuple(directories)) as directory:
                 os.link(target, name, src_dir_fd=directory, dst_dir_fd=parent, follow_symlinks=False)
         elif (content := self._tar.extractfile(member)) is not None:
             with os.fdopen(os.open(name, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600, dir_fd=parent), "wb") as file:
@@ -108,7 +113,8 @@ class _Extractor:
         os.utime(descriptor, (member.mtime, member.mtime))
 
     @contextmanager
-    def _opened(self, parts: _Parts) -> Generator[int]:
+    def opened(self, parts: _Parts) -> Generator[int]:
+        """Yield a descriptor of a directory below the destination."""
         with Directory(Path(self._placement.directory, *parts)) as directory:
             descriptor = os.open(".", _DIRECTORY, dir_fd=directory.descriptor)
         try:

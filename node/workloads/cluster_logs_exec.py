@@ -25,7 +25,7 @@ from node.runtime.interface import ExecRequest, ExecSession
 from node.workloads.local_logs_exec import LocalAllocations
 from node.workloads.log_archive.cluster_search import ClusterSearch
 from node.workloads.log_archive.local_search import LocalSearch
-from node.workloads.log_merge import merge_logs
+from node.workloads.log_merge import merge_logs, send_line
 from node.workloads.operator_writes import OperatorWrites, confirmed_session
 from node.workloads.remote_exec import remote_exec
 from node.workloads.replica_selector import PlacedReplica, ReplicaSelector
@@ -220,7 +220,7 @@ class _LogGatherer:
             try:
                 async with own as records:
                     async for record in records:
-                        await send.send(record)
+                        await send_line(send, record)
             except OrcaError as error:
                 node = self._replicas.reader.observation().observer
                 for one in self._replicas.placed(self._selection):
@@ -248,7 +248,7 @@ class _LogGatherer:
                             record = await anext(records, None)
                         if record is None:
                             return
-                        await send.send(record)
+                        await send_line(send, record)
             except (OrcaError, trio.TooSlowError) as error:
                 await self._report_unreachable(self._peers.unreachable(node, error), placed, send)
 
@@ -296,7 +296,7 @@ class _LogGatherer:
                         async for record in records:
                             is_silent = False
                             since_ms = WallMs(record.at_ms + 1)  # avoid duplicates after a reconnect
-                            await send.send(record)
+                            await send_line(send, record)
                     placed = self._placed_on(node)
                 except OrcaError as error:
                     placed = self._placed_on(node)

@@ -14,7 +14,7 @@ from node.core.service_lookup import require_service
 from node.runtime.docker.runtime import DockerRuntime
 from node.runtime.interface import ExecRequest, ExecSession, InstanceStats, LogLine, Runtime
 from node.workloads.attached_runs import AttachedRuns
-from node.workloads.log_merge import merge_logs
+from node.workloads.log_merge import merge_logs, send_line
 from node.workloads.replica_selector import PlacedReplica, ReplicaSelector
 from orca.clock_rng_ids import Clock
 from orca.errors import NotAvailableError, NotFoundError, OrcaError
@@ -158,7 +158,7 @@ class LocalAllocations:
                 runtime = self._runtime_of(replica)
                 async with runtime.logs(replica.id, follow=follow, tail=tail, since_ms=since_ms) as lines:
                     async for line in lines:
-                        await send.send(_record(replica, line))
+                        await send_line(send, _record(replica, line))
             except (OrcaError, trio.BrokenResourceError) as error:
                 if isinstance(error, OrcaError) and not isinstance(error, NotFoundError):
                     problem = LogRecord(

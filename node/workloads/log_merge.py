@@ -1,4 +1,8 @@
-"""Merge log streams by timestamp."""
+"""Merge log streams by timestamp.
+
+A turn of the event loop costs more than a line does. So a line waits only for a full or an empty channel, whose size
+limits how long other tasks go without a turn.
+"""
 
 import heapq
 from collections.abc import AsyncGenerator
@@ -6,6 +10,14 @@ from collections.abc import AsyncGenerator
 import trio
 
 from orca.model.core_api_view import LogRecord
+
+
+async def send_line(channel: trio.MemorySendChannel[LogRecord], record: LogRecord) -> None:
+    """Do the same as `channel.send`."""
+    try:
+        channel.send_nowait(record)
+    except trio.WouldBlock:
+        await channel.send(record)
 
 
 async def merge_logs(readers: list[trio.MemoryReceiveChannel[LogRecord]]) -> AsyncGenerator[LogRecord]:
@@ -23,7 +35,10 @@ async def _pull(
     readers: list[trio.MemoryReceiveChannel[LogRecord]], number: int, heap: list[tuple[int, int, LogRecord]]
 ) -> None:
     try:
-        record = await readers[number].receive()
+        try:
+            record = readers[number].receive_nowait()
+        except trio.WouldBlock:
+            record = await readers[number].receive()
     except trio.EndOfChannel:
         return
     heapq.heappush(heap, (record.at_ms, number, record))

@@ -279,6 +279,26 @@ def test_new_port_obeys_the_firewall_and_the_deploy_says_how_to_open_it(cluster,
     host.run("sh", "-c", undo).good()
 
 
+def test_saved_rules_of_an_earlier_network_do_not_part_its_successors_replicas(cluster, host):
+    project = BLOG.replace('domain = "blog.test"', 'stop_timeout = "1s"')
+    project += project.replace('name = "blog"', 'name = "caller"')
+    host.deploy(project, "--project=pair")
+    saved = re.findall(r"^-A .* ! -i br-\w+ -j DROP$", host.run("iptables", "-t", "raw", "-S").out, re.MULTILINE)
+
+    host.orca("down", "pair", "--yes").good()
+    wait_for(lambda: "pair" not in host.run("docker", "network", "ls").out, "the network is removed")
+    present = host.run("iptables", "-t", "raw", "-S").out
+    forgotten = [rule for rule in saved if rule not in present]
+    assert len(forgotten) == 2
+    for rule in forgotten:
+        host.run("iptables", "-t", "raw", *rule.split()).good()
+
+    host.deploy(project, "--project=pair")
+    call = "wget -qO- http://blog/ & sleep 3"
+    assert host.orca("exec", "pair/caller", "--", "sh", "-c", call).out == "blog\n"
+    host.orca("down", "pair", "--yes").good()
+
+
 def test_limit_that_docker_drops_is_reported(cluster, host):
     if host.run("umount", "/sys/fs/cgroup/memory").code:
         pytest.skip("only cgroup v1 can hide a controller from one host")

@@ -99,6 +99,7 @@ class Transfer:
         real = Path(path).parent.resolve() / Path(path).name if name else Path(path).resolve()
         with tarfile.open(fileobj=archive, mode="w") as tar:
             for member, content in safe_paths.tar_members(real, name or "."):
+                member.mtime = int(member.mtime)  # as `docker cp` does; a fraction needs a second header
                 if not self.keeps_owner:
                     member.uid = member.gid = 0
                 if name or member.name != ".":

@@ -16,6 +16,7 @@ totals. Container starts take much of the shared cores, so the control plane mat
 - `source`: one changed source line, until it is served. The peer is Compose on one host.
 - `builds`: `orca deploy --detach` and `docker build` on one host, with 50,000 small files in the context.
 - `copies`: `cp`, `logs` and the first files of a mounted directory, on one host. The peer is Docker's command line.
+- `idle`: the mean CPU time of a node beside twelve idle projects, a minute after their deploy.
 - `host-death`: a host other than the leader loses power. Timed until ten replicas on the others have responded, and
   until the last failed request to the two remaining proxies, or to the tasks that Swarm lists.
 - `leader-death`: the leader loses power. Timed until a survivor accepts a new service, with 2 s per attempt.
@@ -31,7 +32,7 @@ from typing import Final
 
 from simulations.bench.docker_sandbox import why_no_engine
 from simulations.bench.report import Measurement, print_progress, show
-from simulations.bench.system.deploy import large_inputs, parts, source_change
+from simulations.bench.system.deploy import idle_projects, large_inputs, parts, source_change
 from simulations.bench.system.deploy.clusters import Cluster, OrcaCluster, OverlaySwarmCluster, SwarmCluster, clean
 from simulations.bench.system.deploy.parts import HOSTS, RATE, Results, Users
 from tests.support.hosts.cluster import powered_off_cluster
@@ -87,6 +88,7 @@ TRIALS: Final[dict[str, dict[str, Trial]]] = {
     "source": {ORCA: _on(OrcaCluster, source_change.on_orca), COMPOSE: source_change.on_compose},
     "builds": {ORCA: large_inputs.builds_on_orca, DOCKER: large_inputs.builds_on_docker},
     "copies": {ORCA: large_inputs.copies_on_orca, DOCKER: large_inputs.copies_on_docker},
+    "idle": {ORCA: idle_projects.on_orca, SWARM: idle_projects.on_swarm},
     "host-death": _against_swarm(parts.host_death),
     "leader-death": _against_swarm(parts.leader_death),
 }
