@@ -14,6 +14,7 @@ type OnError = Callable[[Request | None, Exception], Response]
 """Builds the response for a handler's exception, and logs it if necessary."""
 
 RECEIVE_BYTES: Final = 16 * 1024
+BODY_RECEIVE_BYTES: Final = 256 * 1024
 SEND_BYTES: Final = 64 * 1024
 HELD_BYTES_MAX: Final = 64 * 1024
 DRAINED_BYTES_MAX: Final = 64 * 1024
@@ -134,12 +135,12 @@ class _Connection:
             self._body_read.set()
         return event
 
-    async def _fill(self) -> None:
+    async def _fill(self, bytes_max: int = RECEIVE_BYTES) -> None:
         """Feed more data, or EOF, to h11."""
         received, self._held = self._held, b""
         if not received:
             try:
-                received = bytes(await self._stream.receive_some(RECEIVE_BYTES))
+                received = bytes(await self._stream.receive_some(bytes_max))
             except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
                 raise _ClientGoneError from error
         self._h11.receive_data(received)
@@ -157,7 +158,7 @@ class _Connection:
                 while (event := self._h11.next_event()) is h11.NEED_DATA:
                     if self._h11.they_are_waiting_for_100_continue:
                         await self._send(h11.InformationalResponse(status_code=100, headers=[]))
-                    await self._fill()
+                    await self._fill(BODY_RECEIVE_BYTES)
         except trio.TooSlowError as error:
             raise InvalidRequestError(
                 f"the request body stalled for {self._limits.body_timeout_s:g} s after {self._body_bytes} bytes"

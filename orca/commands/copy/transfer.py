@@ -24,6 +24,7 @@ from orca.model.replica_path import Placement, ReplicaPathKind
 from orca.tar_extraction import extract
 
 CHUNK_BYTES: Final = 256 * 1024
+_WRITE_BYTES: Final = 2**20
 _in_thread = partial(trio.to_thread.run_sync, abandon_on_cancel=True)
 
 
@@ -120,17 +121,25 @@ async def local_placement(source: str, kind: ReplicaPathKind, destination: str) 
 async def store_archive(download: AbstractAsyncContextManager[AsyncIterator[bytes]], archive: IO[bytes]) -> int:
     """Write a download into `archive`, and return its size."""
     size = 0
+    pending = bytearray()
     async with download as chunks:
         async for chunk in chunks:
-            try:
-                size += await _in_thread(archive.write, chunk)
-            except BrokenPipeError:
-                raise
-            except OSError as error:
-                raise InvalidRequestError(
-                    f"cannot store the archive: {error.strerror}", hint="free some space, or set TMPDIR"
-                ) from error
-    return size
+            pending += chunk
+            if len(pending) >= _WRITE_BYTES:  # a trip to a thread costs more than a chunk does
+                size += await _store(pending, archive)
+                pending = bytearray()
+    return size + await _store(pending, archive)
+
+
+async def _store(content: bytearray, archive: IO[bytes]) -> int:
+    try:
+        return await _in_thread(archive.write, content)
+    except BrokenPipeError:
+        raise
+    except OSError as error:
+        raise InvalidRequestError(
+            f"cannot store the archive: {error.strerror}", hint="free some space, or set TMPDIR"
+        ) from error
 
 
 async def unpack(

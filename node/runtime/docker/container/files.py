@@ -76,7 +76,7 @@ class ContainerFiles:
 async def _chunks(exchange: Exchange, path: str) -> AsyncGenerator[bytes]:
     while True:
         with deadline(SILENCE_MAX_S, f"Docker sent no data for {path}"):
-            chunk = await exchange.receive()
+            chunk = await exchange.receive_many()
         if chunk is None:
             return
         yield chunk

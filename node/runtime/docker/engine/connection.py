@@ -47,6 +47,10 @@ def engine_address(base_url: str | None) -> EngineAddress:
     )
 
 
+_BATCH_BYTES: Final = 256 * 2**10
+_BATCH_S: Final = 0.01
+
+
 class Exchange:
     """The response to one request: its body, or the raw stream after an upgrade."""
 
@@ -91,6 +95,17 @@ class Exchange:
             if is_reset and self._response.status == 101 and self._url.startswith("unix:"):
                 return None  # The command left input unread. Unlike TCP, a Unix socket delivers everything first.
             raise self.lost(error) from error
+
+    async def receive_many(self) -> bytes | None:
+        """Like `receive`, but for a body that nobody follows live. The engine sends even each log line as a chunk."""
+        pieces: list[bytes] = []
+        size, ends_at = 0, trio.current_time() + _BATCH_S
+        while size < _BATCH_BYTES and (piece := await self.receive()) is not None:
+            pieces.append(piece)
+            size += len(piece)
+            if trio.current_time() >= ends_at:
+                break
+        return b"".join(pieces) if pieces else None
 
     async def receive_all(self) -> bytes:
         """Return the whole body, up to 64 MiB."""

@@ -5,6 +5,7 @@ and "ImageBuild".
 """
 
 import datetime
+from functools import lru_cache
 from typing import Any, Final
 
 import msgspec
@@ -99,10 +100,14 @@ def time_ns(text: str) -> int:
         return 0
     whole, _, rest = text.partition(".")
     digits = rest.rstrip("Z").partition("+")[0].partition("-")[0]
-    moment = datetime.datetime.fromisoformat(whole.rstrip("Z")[:19]).replace(tzinfo=datetime.UTC)
-    zone = _zone_s(text[19:])
-    seconds = int((moment - _EPOCH).total_seconds()) - zone
+    seconds = _seconds(whole.rstrip("Z")[:19]) - (0 if text.endswith("Z") else _zone_s(text[19:]))
     return seconds * 10**9 + (int(digits.ljust(9, "0")[:9]) if digits else 0)
+
+
+@lru_cache(maxsize=64)  # neighbouring log lines share their second
+def _seconds(text: str) -> int:
+    moment = datetime.datetime.fromisoformat(text).replace(tzinfo=datetime.UTC)
+    return int((moment - _EPOCH).total_seconds())
 
 
 def _zone_s(rest: str) -> int:

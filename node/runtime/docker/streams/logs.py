@@ -78,7 +78,7 @@ async def _stream(
                     chunk = await exchange.receive()  # no deadline: the workload may be silent
                 else:
                     with deadline(READ_TIMEOUT_S, f"Docker did not send the log of replica {record.allocation}"):
-                        chunk = await exchange.receive()
+                        chunk = await exchange.receive_many()
                 for line in () if chunk == b"" else reader.feed(chunk or b""):
                     yield line
                 if chunk is None:

@@ -15,7 +15,7 @@ totals. Container starts take much of the shared cores, so the control plane mat
   status 200 within 2 s.
 - `source`: one changed source line, until it is served. The peer is Compose on one host.
 - `builds`: `orca deploy --detach` and `docker build` on one host, with 50,000 small files in the context.
-- `copies`: `cp`, `logs` and the first files of a mounted directory, on one host. The peer is Docker's command line.
+- `copies`: `cp` and `logs` of large inputs, on one host. The peer is Docker's command line.
 - `idle`: the mean CPU time of a node beside twelve idle projects, a minute after their deploy.
 - `host-death`: a host other than the leader loses power. Timed until ten replicas on the others have responded, and
   until the last failed request to the two remaining proxies, or to the tasks that Swarm lists.

@@ -51,43 +51,28 @@ def _builds(host: Host, command: str) -> Results:
         return _seconds(host, name, command)
 
     modules = "COPY node_modules /node_modules\n"
-    return {FIRST_BUILD: build(modules), SECOND_BUILD: build(modules), BUILD_BESIDE: build("")}
+    results = {FIRST_BUILD: build(modules), SECOND_BUILD: build(modules)}
+    build("")  # BuildKit deletes its copy of the files
+    return results | {BUILD_BESIDE: build("")}
 
 
 def copies_on_orca(hosts: Sequence[Host], _users: Users) -> Results:
-    """Time `orca cp`, `orca logs`, and the first deploy of a directory."""
+    """Time `orca cp` and `orca logs`."""
     host = hosts[0]
     OrcaCluster([host])
     name = _new_inputs(host)
     service = f'{{image: "{WEB_IMAGE}", command: [sh, -c, "{_LOG_SCRIPT}"], init: true, stop_grace_period: 1s}}'
     host.path(f"{name}/compose.yaml").write_text(f"services: {{web: {service}}}\n")
     _seconds(host, name, "orca deploy")
-    results = _copies(host, name, "orca", f"{name}/web")
-
-    for kind in ("small", "large"):
-        service = f'{{image: "{WEB_IMAGE}", {_IDLE}, volumes: ["./{kind}:/data"]}}'
-        host.path(f"{name}/{kind}.yaml").write_text(f"name: {name}-{kind}\nservices: {{web: {service}}}\n")
-        results[f"start with a directory: {kind}"] = _seconds(host, name, f"orca deploy --yes {kind}.yaml")
-    return results
+    return _copies(host, name, "orca", f"{name}/web")
 
 
 def copies_on_docker(hosts: Sequence[Host], _users: Users) -> Results:
-    """Time `docker cp`, `docker logs`, and a container that starts with a copy of a directory."""
+    """Time `docker cp` and `docker logs`."""
     host = hosts[0]
     name = _new_inputs(host)
     host.run("docker", "run", "--detach", "--init", f"--name={name}", WEB_IMAGE, "sh", "-c", _LOG_SCRIPT).good()
-    results = _copies(host, name, "docker", name)
-
-    for kind in ("small", "large"):
-        container = f"{name}-{kind}"
-        steps = (
-            f"docker create --init --name={container} --volume=/data {WEB_IMAGE} sleep 9999",
-            f"docker cp {kind}/. {container}:/data",
-            "sync --file-system .",
-            f"docker start {container}",
-        )
-        results[f"start with a directory: {kind}"] = _seconds(host, name, " && ".join(steps))
-    return results
+    return _copies(host, name, "docker", name)
 
 
 def _copies(host: Host, directory: str, program: str, container: str) -> Results:
