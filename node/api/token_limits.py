@@ -265,7 +265,7 @@ LIMITS: Final = (
         "Only under the project's image names, and [without downloads by the engine]"
         "(images.md#builds-with-a-project-limited-token). The build cache is shared",
         fields={
-            ImageBuild: "tag dockerfile target args logins options project is_confined registries ticket",
+            ImageBuild: "tag dockerfile target args logins options project is_confined registries ticket claim",
             BuildOptions: "dockerfile_text url named_contexts local_contexts secrets ssh_keys extra_hosts ulimits "
             "no_cache_stages labels tags no_cache pull platform cache_from shm_bytes",
         },
