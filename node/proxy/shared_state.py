@@ -21,7 +21,6 @@ from node.proxy.holding.confirmations import ProxyConfirmations
 from node.proxy.holding.held_output import HeldOutput, SharedBacklog
 from node.proxy.http1.header_parser import Field, RequestHead
 from node.proxy.http1.path_normalization import stays_below
-from node.proxy.http2.wide_windows import WindowBudget
 from node.proxy.limits import ProxyLimits
 from node.proxy.output_gate import UploadPacer
 from node.proxy.published_web_ports import SHARE_OF_CONNECTIONS, PassToGate, without_gate
@@ -39,6 +38,7 @@ from node.proxy.transport.buffered_socket import BufferedSocket, Connected, is_s
 from node.proxy.transport.upstream_pool import UpstreamPool
 from node.proxy.transport.wasm_direct_calls import InProcessReplicas
 from node.proxy.upload_window import UploadSpeeds
+from node.proxy.window_budget import WindowBudget
 from orca.clock_rng_ids import Clock, Rng
 from orca.model.failover import WriteHold
 from orca.model.ids import AllocationId, ServiceId

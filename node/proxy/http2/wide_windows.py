@@ -4,23 +4,15 @@ An upload moves at most one window in each round trip. But a window is also what
 so only a few connections get a wide one, and it stays open until they close.
 """
 
-from dataclasses import dataclass
 from typing import Final
 
 import h2.connection
 
+from node.proxy.window_budget import WindowBudget
+
 EXTRA_BYTES: Final = 4 * 2**20
-BUDGET_BYTES: Final = 128 * 2**20
-"""For each process of the proxy."""
 UPLOAD_BYTES_MIN: Final = 64 * 1024
 """A smaller body is not worth a part of the budget."""
-
-
-@dataclass
-class WindowBudget:
-    """What all connections share."""
-
-    free_bytes: int = BUDGET_BYTES
 
 
 class WideWindow:
