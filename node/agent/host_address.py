@@ -17,6 +17,7 @@ import structlog
 import trio
 
 from node.core.listen_addresses import CONTAINER_INTERFACES, routed_address, with_addresses
+from node.core.polling import sleep_until_poll
 from node.ingress.interface_addresses import InterfaceAddress, list_addresses
 from node.store.lmdb_environment import Environment
 from node.store.transaction import Database
@@ -99,7 +100,7 @@ class HostAddress:
     async def watch(self, announce: Callable[[str], None], reload: Callable[[], None]) -> None:
         """Call `announce` and `reload` once the host has replaced an address that was chosen automatically."""
         while self._held is not None and self._is_automatic:
-            await trio.sleep(CHECK_S)
+            await sleep_until_poll(CHECK_S)
             host = current_address(self._held, _host_addresses())
             if host and host != self._held.host:
                 _log.warning("the host's address has changed; adopting it", old=self._held.host, new=host)

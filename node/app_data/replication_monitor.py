@@ -10,6 +10,7 @@ from consensus.scheduler.failover.status import failover_views, uses_failover
 from node.app_data.failover_events import FailoverEvents
 from node.app_data.postgres.events import DatabaseEvents
 from node.core.observed_state_watch import WatchedObservedTable
+from node.core.polling import sleep_until_poll
 from node.core.wakeup import Wakeup
 from node.store.event_log import EventLog
 from node.store.event_recorder import EventRecorder
@@ -40,7 +41,7 @@ async def monitor_databases(
             with trio.move_on_after(_CHECK_S):
                 await observed.wait_change(changes)
         else:
-            await trio.sleep(_CHECK_S)
+            await sleep_until_poll(_CHECK_S)
             await decided.wait(heard)
 
 
@@ -60,6 +61,6 @@ async def monitor_projects(
         for draft in events.step(state, views, now, is_leader=replica.is_leader):
             record.add(draft)
 
-        await trio.sleep(_CHECK_S)
+        await sleep_until_poll(_CHECK_S)
         if not views and not uses_failover(replica.state):
             await decided.wait(heard)

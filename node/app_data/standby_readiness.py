@@ -13,6 +13,7 @@ from consensus.scheduler.placement.node_snapshot import snapshot_node
 from consensus.state.cluster import ClusterState
 from node.app_data.volumes.transfer.local_volumes import on_disk
 from node.cluster.fact_publisher import LocalNode
+from node.core.polling import sleep_until_poll
 from node.runtime.bind_sources import BindSources
 from orca.errors import ConflictError, OrcaError
 from orca.model.ids import ProjectName, ServiceId, SpecRevision
@@ -65,7 +66,7 @@ class StandbyReadiness:
             while True:
                 self._update_needs()
                 self._report()
-                await trio.sleep(CHECK_S)
+                await sleep_until_poll(CHECK_S)
 
     def _update_needs(self) -> None:
         state = self._state()
@@ -100,7 +101,7 @@ class StandbyReadiness:
                 if need.check_at <= trio.current_time():
                     need.problem = await self._prepare(need)
                     need.check_at = trio.current_time() + (RETRY_S if need.problem else RECHECK_S)
-            await trio.sleep(CHECK_S)
+            await sleep_until_poll(CHECK_S)
 
     async def _prepare(self, need: _Need) -> str:
         """Return why the revision could not start here; empty if it could."""

@@ -14,6 +14,7 @@ from node.api.peer_client import PeerClients
 from node.core.clock_and_ids import SystemClock
 from node.core.clock_jumps import TOLERANCE_MS, PeerClock, agree
 from node.core.node_clock import NodeClock
+from node.core.polling import sleep_until_poll
 from node.store.lmdb_environment import Environment
 from node.store.transaction import Database
 from orca.errors import OrcaError
@@ -64,7 +65,7 @@ class ClockWatch:
                 compare_at = clock.now() + COMPARE_S
 
             await self._save()
-            await trio.sleep(CHECK_S)
+            await sleep_until_poll(CHECK_S)
 
     async def _save(self) -> None:
         """Store the clock regularly, and when the node's time has jumped or a token has expired."""

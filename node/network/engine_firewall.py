@@ -15,6 +15,7 @@ import structlog
 import trio
 
 from node.core.observed_state_watch import WatchedObservedTable
+from node.core.polling import next_poll_at
 from node.network.host_commands import run_command
 from node.network.iptables.engine_rules import (
     EngineRules,
@@ -24,6 +25,7 @@ from node.network.iptables.engine_rules import (
     unserved_bridges,
     was_flushed,
 )
+from node.network.iptables.listings import RuleListings
 from node.runtime.network_attachment_types import PublishedPort
 from orca.errors import RuntimeUnavailableError
 
@@ -55,6 +57,7 @@ class EngineFirewall:
         self._published_ports = published_ports
         self._uses_nftables = uses_nftables
         self._saved = {_IPV4: EngineRules(), _IPV6: EngineRules()}
+        self._listings = RuleListings()
         self.problem = ""
 
     async def run(self) -> None:
@@ -67,7 +70,8 @@ class EngineFirewall:
                 if problem and problem != self.problem:
                     _log.error("cannot restore Docker's firewall rules", reason=problem)
                 is_new_problem, self.problem = problem != self.problem and bool(problem), problem
-                checked, due_at = users, trio.current_time() + (RETRY_S if is_new_problem else VERIFY_S)
+                checked = users
+                due_at = trio.current_time() + RETRY_S if is_new_problem else next_poll_at(VERIFY_S)
             await trio.sleep(PAUSE_S)
             with trio.move_on_at(due_at):
                 await self._observed.wait_change(seen)
@@ -91,8 +95,9 @@ class EngineFirewall:
 
     async def _keep(self, program: str, interfaces: Collection[str]) -> EngineRules | None:
         """Restore or copy the rules of one address family, and return them; None if they cannot be listed."""
-        listing = await _output([f"{program}-save"])
-        if listing is None:
+        try:
+            listing = await self._listings.read([f"{program}-save"])
+        except RuntimeUnavailableError:
             return None
         current, saved = read_engine_rules(listing), on_interfaces(self._saved[program], interfaces)
         if was_flushed(saved, current) and not await self._uses_nftables():

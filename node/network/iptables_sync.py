@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from node.core.callback_hooks import Hook
 from node.core.observed_state_watch import WatchedObservedTable
+from node.core.polling import next_poll_at
 from node.network.cached_address_redirects import redirect
 from node.network.connection_reset import reset_connections
 from node.network.conntrack import Flow, delete_flows, list_flows
@@ -132,7 +133,7 @@ class Forwarding:
             while self._directory.is_adopting():
                 await self._observed.wait_change(self._observed.changes)
         self._is_adopted.set()
-        verify_at = trio.current_time() + VERIFY_S
+        verify_at = next_poll_at(VERIFY_S)
         while True:
             seen, before = self._observed.changes, self._published
             is_due = trio.current_time() >= verify_at
@@ -140,7 +141,7 @@ class Forwarding:
                 await trio.sleep(RETRY_S)
                 continue
             if is_due:
-                verify_at = trio.current_time() + VERIFY_S
+                verify_at = next_poll_at(VERIFY_S)
             written = 0 if self._published is None or self._published is before else len(self._published.backends)
             await trio.sleep(max(min(written * PAUSE_PER_BACKEND_S, PAUSE_S_MAX), self._table_s / BUSY_SHARE_MAX))
             with trio.move_on_at(verify_at):

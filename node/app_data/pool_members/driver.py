@@ -33,6 +33,7 @@ from node.app_data.replication.sender import STALL_TIMEOUT_S
 from node.app_data.volumes.transfer.context import failure_text
 from node.app_data.volumes.transfer.local_volumes import on_disk
 from node.core.callback_hooks import Hook
+from node.core.polling import sleep_until_poll
 from node.core.proposer import raise_if_rejected
 from node.mesh.chunk_stream import ChunkStream
 from node.mesh.length_prefixed_stream import FrameStream
@@ -310,7 +311,7 @@ class PoolDriver:
             self._room_bytes = pool.space.room
             self._free_bytes = pool.space.free
             await pool.renew_reserves()
-            await trio.sleep(POLL_S if self._members else IDLE_POLL_S)
+            await sleep_until_poll(POLL_S if self._members else IDLE_POLL_S)
 
     async def _watch(self, pool: Pool) -> None:
         """Publish regularly. Nothing here waits for the disk, so that one that hangs is reported."""
@@ -321,7 +322,7 @@ class PoolDriver:
                 if member.sender is not None:
                     member.sender.shipping.on_disk_activity(pool.moved_bytes())
             self._publish()
-            await trio.sleep(POLL_S if self._members else IDLE_POLL_S)
+            await sleep_until_poll(POLL_S if self._members else IDLE_POLL_S)
 
     async def _report_set_aside(self, aside: SetAsideArea) -> None:
         while True:

@@ -27,6 +27,7 @@ from node.app_data.replication.sender import NESTED, Sender
 from node.app_data.replication.trial_writes import TRIAL_EVERY_S, TrialWrites
 from node.app_data.volumes.transfer.context import failure_text
 from node.app_data.volumes.transfer.local_volumes import on_disk
+from node.core.polling import sleep_until_poll
 from node.core.stoppable_task import StoppableTask
 from node.core.wakeup import Wakeup
 from orca.errors import ConflictError, NotAvailableError, OrcaError
@@ -486,7 +487,7 @@ class Member:
     async def _time_writes(self) -> None:
         pace = self._trial_writes.pace
         while True:
-            await trio.sleep(TRIAL_EVERY_S)
+            await sleep_until_poll(TRIAL_EVERY_S)
             if self._trial_writes.is_wanted(self.store.record, self._group_in_state(), trio.current_time()):
                 pace.begin(trio.current_time())
                 try:

@@ -3,12 +3,12 @@
 from typing import Final
 
 import structlog
-import trio
 
 from consensus.scheduler.failover.volumes import gathering_moves
 from consensus.state.cluster import ClusterState
 from node.app_data.volumes.transfer.context import TransferContext
 from node.app_data.volumes.volume_operations import VolumeOperations
+from node.core.polling import sleep_until_poll
 from node.core.wakeup import Wakeup
 from orca.errors import OrcaError
 from orca.model.roles_and_ca_states import Author
@@ -37,7 +37,7 @@ async def gather_volumes(context: TransferContext, operations: VolumeOperations,
                 except OrcaError as error:
                     _log.debug("cannot move a volume to its project", volume=volume, reason=error.message)
 
-        await trio.sleep(CHECK_S)
+        await sleep_until_poll(CHECK_S)
         if not context.state.failover:
             await decided.wait(heard)
 

@@ -7,6 +7,7 @@ import trio
 
 from node.cluster.membership.link_health import CHECK_TIMEOUT_S, SILENT_S, SLOW_ROUND_TRIP_S, LinkHealth
 from node.core.observed_state import ObservedTable
+from node.core.polling import sleep_until_poll
 from node.mesh.driver import Mesh
 from node.mesh.length_prefixed_stream import FrameStream
 from node.mesh.rpc import ask_all, exchange
@@ -48,7 +49,7 @@ class LinkChecks:
         """Check until cancelled."""
         health = self._health
         while True:
-            await trio.sleep(INTERVAL_S)
+            await sleep_until_poll(INTERVAL_S)
             before = health.failed
             due = health.due(self._observed.nodes, self._doubts(), trio.current_time())
             passed = await ask_all(due, self._check, CHECK_TIMEOUT_S) if due else {}

@@ -11,6 +11,7 @@ import structlog
 import trio
 
 from node.core.observed_state_watch import WatchedObservedTable
+from node.core.polling import sleep_until_poll
 from node.network.dns.forwarder import BEHIND_STUB, RESOLV_CONF, domains_in, reachable, read_text, servers_in
 from node.network.dns.names import search_domain
 from node.network.dns.port_redirect import PortRedirect
@@ -132,7 +133,7 @@ class DnsService:
 
     async def _keep_redirect(self) -> None:
         while True:
-            await trio.sleep(VERIFY_S)
+            await sleep_until_poll(VERIFY_S)
             if not await self._redirect.is_installed():
                 with self._reporting("redirect port 53 to the DNS server"):
                     await self._redirect.install()

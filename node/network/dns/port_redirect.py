@@ -8,6 +8,7 @@ from typing import Final
 
 from node.network.dns.sockets import PORT
 from node.network.host_commands import run_command, succeeds
+from node.network.iptables.listings import RuleListings
 
 _IPTABLES: Final = ("iptables", "--wait", "-t", "nat")
 
@@ -19,6 +20,7 @@ class PortRedirect:
         self._address = address
         self._chain = f"ORCA-DNS-{int(IPv4Address(address)):08X}"
         self._hook = ("PREROUTING", "-d", address, "-j", self._chain)
+        self._listings = RuleListings()
 
     async def install(self) -> None:
         """Write and attach the chain. Raises RuntimeUnavailableError."""
@@ -33,7 +35,7 @@ class PortRedirect:
 
     async def is_installed(self) -> bool:
         """Return whether the chain is attached."""
-        return await succeeds([*_IPTABLES, "-C", *self._hook])
+        return await self._listings.succeeds([*_IPTABLES, "-C", *self._hook])
 
     async def uninstall(self) -> None:
         """Remove the chain, if it exists."""

@@ -13,6 +13,7 @@ from typing import Final
 import trio
 
 from node.core.detached_process import start_detached
+from node.core.polling import sleep_until_poll
 from node.network.dns.sockets import DnsSockets
 
 LOG_NAME: Final = "dns-standby.log"
@@ -54,7 +55,7 @@ class StandbyLauncher:
         """Keep the process waiting for as long as the daemon's event loop runs."""
         while True:
             self._send(b".\n")
-            await trio.sleep(HEARTBEAT_S)
+            await sleep_until_poll(HEARTBEAT_S)
 
     def dismiss(self) -> None:
         """End the process."""

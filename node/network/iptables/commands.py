@@ -14,6 +14,7 @@ from typing import Final
 from node.network.bridge_setup import Bridges
 from node.network.forwarding_table import Inherited, Table
 from node.network.host_commands import run_command, succeeds
+from node.network.iptables.listings import RuleListings
 from node.network.iptables.port_bindings import PortBindings
 from node.network.iptables.rules import Chains, restore_input
 from node.network.iptables.verification import RulesByChain, has_rules, read_chains, stale_filters, with_checksum
@@ -34,6 +35,7 @@ class Kernel:
         self._relay_port = 0
         self._relay_rules: dict[str, RulesByChain] = {}
         self._written: dict[str, RulesByChain] = {}
+        self._listings = RuleListings()
         self.bridges = Bridges()
         self._own = own
         self._node = node
@@ -87,12 +89,12 @@ class Kernel:
         """Keep Docker's rules from masquerading or dropping tunnel traffic. Raises RuntimeUnavailableError."""
         chains = self._chains
         # Any write makes the node write its nftables tables again, since it could have been a reload.
-        first_rule = await run_command(_iptables("nat", "-S", "POSTROUTING", "1"))
+        first_rule = await self._listings.read(_iptables("nat", "-S", "POSTROUTING", "1"))
         if first_rule.split()[-2:] != ["-j", chains.source]:
             await run_command(_RESTORE, chains.priority_rules())
 
         # On a kernel without the raw table, Docker has no rules there either.
-        if not await succeeds(_iptables("raw", "-C", "PREROUTING", "-j", chains.raw)):
+        if not await self._listings.succeeds(_iptables("raw", "-C", "PREROUTING", "-j", chains.raw)):
             await succeeds(_RESTORE, chains.raw_rules())
             await succeeds(_iptables("raw", "-I", "PREROUTING", "-j", chains.raw))
 
@@ -112,7 +114,7 @@ class Kernel:
 
     async def is_intact(self) -> bool:
         """Return whether every chain is attached, and has the rules last written. Raises RuntimeUnavailableError."""
-        found = {table: read_chains(await run_command(_iptables(table, "-S"))) for table in ("filter", "nat")}
+        found = {table: read_chains(await self._listings.read(_iptables(table, "-S"))) for table in ("filter", "nat")}
         if not all(f"-j {chain}" in found[table].get(hook, ()) for table, hook, chain in self._hooks):
             return False
         return all(has_rules(found[table], chains, self._chains.checksum) for table, chains in self._written.items())

@@ -12,6 +12,7 @@ from consensus.state.cluster import ClusterState
 from consensus.state.schema_gates import SchemaGate
 from node.core.callback_hooks import Hook
 from node.core.observed_state_watch import WatchedObservedTable
+from node.core.polling import next_poll_at
 from node.network import netlink
 from node.network.address_leases import AddressLeases
 from node.network.bridge_setup import HeldBridges, has_ipv6
@@ -122,7 +123,7 @@ class PacketHold:
             seen = self._observed.changes
             is_due = trio.current_time() >= check_at
             if is_due:
-                check_at = trio.current_time() + CHECK_S
+                check_at = next_poll_at(CHECK_S)
                 await self._notice_reload()
             with suppress(RuntimeUnavailableError):  # a daemon that has never seen the containers leaves the tables
                 await self._update(needs_listing=is_due)

@@ -8,6 +8,7 @@ from typing import Final
 import trio
 
 from consensus.state.cluster import ClusterState
+from node.core.polling import sleep_until_poll
 from node.network.packet_hold.policy import exempt_names
 from orca.model.ids import AllocationId, NodeId, ServiceId
 
@@ -43,7 +44,7 @@ class ExemptNames:
                 async with trio.open_nursery() as nursery:
                     for (service, name), caller in wanted.items():
                         nursery.start_soon(self._look_up, service, name, caller)
-            await trio.sleep(CHECK_S)
+            await sleep_until_poll(CHECK_S)
 
     def _wanted(self) -> dict[tuple[ServiceId, str], AllocationId]:
         state = self._state()

@@ -8,6 +8,7 @@ from typing import Final
 
 from consensus.state.records import TunnelEndpoint
 from node.network.host_commands import run_command, succeeds
+from node.network.iptables.listings import RuleListings
 from node.network.tunnel.peer_planning import PeerPlan
 
 _HOOKS: Final = {"PREROUTING": "SRC", "INPUT": "IN", "FORWARD": "FWD"}
@@ -20,6 +21,7 @@ class VxlanFirewall:
         self._chains = {hook: f"ORCA-VXLAN-{part}-{port_offset}" for hook, part in _HOOKS.items()}
         self._written: tuple[dict[str, list[str]], list[str]] | None = None
         """The last rules, and how iptables listed them."""
+        self._listings = RuleListings()
 
     async def admit(self, own: TunnelEndpoint, local: str | None, plan: PeerPlan) -> None:
         """Write the rules unless they are in place. `local` is the only address to receive on, if there is one.
@@ -51,7 +53,7 @@ class VxlanFirewall:
                     await succeeds([*command, "-X", chain])
 
     async def _list(self, program: str) -> list[str]:
-        listing = await run_command([program, "--wait", "-t", "mangle", "-S"])
+        listing = await self._listings.read([program, "--wait", "-t", "mangle", "-S"])
         chains = set(self._chains.values())
         return [line for line in listing.splitlines() if line.startswith("-A ") and chains.intersection(line.split())]
 

@@ -6,6 +6,7 @@ import trio
 from node.core.observed_state_watch import WatchedObservedTable
 from node.network import engine_firewall
 from node.network.engine_firewall import EngineFirewall
+from node.network.iptables import listings
 from node.network.iptables.engine_rules import on_interfaces, read_engine_rules, restore_input, was_flushed
 from node.runtime.network_attachment_types import PublishedPort
 from orca.errors import RuntimeUnavailableError
@@ -123,11 +124,13 @@ class Host:
 
 @pytest.fixture
 def host(monkeypatch, tmp_path):
-    async def run_inline(function):
-        return function()
+    async def run_inline(function, *arguments):
+        return function(*arguments)
 
     made = Host()
     monkeypatch.setattr(engine_firewall, "run_command", made.run_command)
+    monkeypatch.setattr(listings, "run_command", made.run_command)
+    monkeypatch.setattr(listings, "_generation", lambda program: None)
     monkeypatch.setattr(engine_firewall, "ENGINE_CONFIG", tmp_path / "daemon.json")
     monkeypatch.setattr(engine_firewall.socket, "if_nameindex", lambda: list(enumerate(INTERFACES)))
     monkeypatch.setattr(trio.to_thread, "run_sync", run_inline)

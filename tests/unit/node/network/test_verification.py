@@ -5,7 +5,7 @@ from ipaddress import IPv4Address, IPv4Network
 import pytest
 
 from node.network.forwarding_table import Table
-from node.network.iptables import commands
+from node.network.iptables import commands, listings
 from node.network.iptables.commands import Kernel
 from node.network.iptables.verification import read_chains, stale_filters
 
@@ -47,6 +47,8 @@ def iptables(monkeypatch):
     iptables = Iptables()
     monkeypatch.setattr(commands, "run_command", iptables.run)
     monkeypatch.setattr(commands, "succeeds", iptables.succeeds)
+    monkeypatch.setattr(listings, "run_command", iptables.run)
+    monkeypatch.setattr(listings, "_generation", lambda program: None)
     return iptables
 
 
@@ -104,11 +106,8 @@ async def test_source_rules_are_moved_only_when_another_rule_precedes_them(iptab
             return ""
         return f"-A POSTROUTING {iptables.tables['nat']['POSTROUTING'][0]}\n"
 
-    async def has_raw_rule(command):
-        return True
-
     monkeypatch.setattr(commands, "run_command", run)
-    monkeypatch.setattr(commands, "succeeds", has_raw_rule)
+    monkeypatch.setattr(listings, "run_command", run)
     await kernel.precede_docker()
     assert writes == []
 
