@@ -24,12 +24,13 @@ class DiskWear:
 
     def daily_bytes(self, now: float) -> int:
         """Return the estimate with two significant digits, or 0 if it is negligible. Call it regularly."""
-        if not self._totals or now - self._totals[-1][0] >= PERIOD_S:
+        # The periods of all members begin together, so that their node gossips one report for them.
+        if not self._totals or now // PERIOD_S > self._totals[-1][0] // PERIOD_S:
             self._totals.append((now, self.total_bytes))
 
         first_at, first_bytes = self._totals[0]
         last_at, last_bytes = self._totals[-1]
-        if last_at == first_at:
+        if last_at - first_at < PERIOD_S:
             return 0
         daily_bytes = int((last_bytes - first_bytes) / (last_at - first_at) * _DAY_S)
         if daily_bytes < _NEGLIGIBLE_BYTES:

@@ -14,3 +14,17 @@ def test_estimate_is_rounded_steady_and_forgets_a_burst():
     assert set(estimates[int(PERIOD_S) : 300]) == {43 * 10**9}
     assert len(set(estimates)) <= 2 * PERIODS_KEPT
     assert estimates[-1] == 0
+
+
+def test_estimates_of_members_that_began_apart_change_together():
+    early, late = DiskWear(), DiskWear()
+    early.daily_bytes(3)
+    late.daily_bytes(17)
+
+    changed_at = []
+    for wear in (early, late):
+        wear.add(10**9)
+        estimates = {now: wear.daily_bytes(now) for now in range(18, 200)}
+        changed_at.append([now for now in range(19, 200) if estimates[now] != estimates[now - 1]])
+
+    assert changed_at[0] == changed_at[1] == [60, 90, 120, 150, 180]
