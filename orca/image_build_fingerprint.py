@@ -8,7 +8,7 @@ import posixpath
 import re
 import tarfile
 import zlib
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import IO, Final, NamedTuple
 
 import msgspec
@@ -43,9 +43,12 @@ class BuildSource(NamedTuple):
 
 
 class Entry(NamedTuple):
-    """One entry of a context. `identity` has its kind, mode, link target and the hash of its content."""
+    """One entry of a context. `text` has its path, kind, mode, link target and the hash of its content.
 
-    identity: tuple[bytes, int, str, str]
+    The cluster stores digests of these texts, so their form must not change.
+    """
+
+    text: str
     size: int
 
 
@@ -93,11 +96,11 @@ def read_context(context: IO[bytes], build: ImageBuild, entries: Entries) -> tup
                     if path == posixpath.normpath(build.dockerfile):
                         dockerfile = dockerfile or chunk
                 identity = (member.type, member.mode & _MODE_MASK, member.linkname, content.hexdigest())
-                entries[path] = Entry(identity, member.size)
+                entries[path] = Entry(ascii((path, identity)), member.size)
     except tarfile.TarError, EOFError, zlib.error:
         return BuildSource("", ()), ""
-    listed = sorted((path, entry.identity) for path, entry in entries.items())
-    shared = hashlib.sha256(ascii((options.url, listed)).encode()).hexdigest()
+    paths = sorted(entries)
+    shared = hashlib.sha256(f"({options.url!a}, {_listing(entries, paths)})".encode()).hexdigest()
     bases = images_used(dockerfile, build.args, options)
     downloads = _downloads(dockerfile, build)
     named = _SYNTAX.findall(_text_of(dockerfile))
@@ -105,15 +108,19 @@ def read_context(context: IO[bytes], build: ImageBuild, entries: Entries) -> tup
     if downloads or options.no_cache or options.no_cache_stages:
         return BuildSource("", bases, downloads, frontends), shared
     # Submodules and additional contexts have a `.git` of their own.
-    ignored = {"."} if re.search(rb"\bgit\b", dockerfile) else {".", ".git"}
-    kept = [item for item in listed if ignored.isdisjoint(item[0].split("/"))]
+    uses_git = re.search(rb"\bgit\b", dockerfile)
+    kept = [path for path in paths if path != "." and (uses_git or "/.git/" not in f"/{path}/")]
     # The digest is stored in the cluster, so it must reveal nothing about a secret. Docker's cache ignores them too.
     public = msgspec.structs.replace(
         options, secrets=dict.fromkeys(options.secrets, b""), ssh_keys={}, tags=(), cache_from=(), pull=False
     )
     settings = (posixpath.normpath(build.dockerfile), build.target, build.args, public)
-    digest = hashlib.sha256(msgspec.json.encode(settings, order="sorted") + ascii(kept).encode())
+    digest = hashlib.sha256(msgspec.json.encode(settings, order="sorted") + _listing(entries, kept).encode())
     return BuildSource(digest.hexdigest(), bases, frontends=frontends), shared
+
+
+def _listing(entries: Entries, paths: Iterable[str]) -> str:
+    return f"[{', '.join([entries[path].text for path in paths])}]"
 
 
 def chained_digest(digest: str, bases: Collection[str]) -> str:

@@ -43,7 +43,7 @@ async def missing_entries(
     """Return the request to send, and the entries for its archive. Raises OrcaError."""
     listed_at_ns = time.time_ns()
     entries = await trio.to_thread.run_sync(context_entries, build, request)
-    is_large = len(entries) >= KEPT_FROM_ENTRIES or sum(entry.status.st_size for entry in entries) >= KEPT_FROM_BYTES
+    is_large = len(entries) >= KEPT_FROM_ENTRIES or sum(entry.size for entry in entries) >= KEPT_FROM_BYTES
     if not is_large or len(entries) > KEPT_ENTRIES_MAX:
         return request, entries
 
@@ -64,14 +64,15 @@ def stamps_of(entries: Sequence[ContextEntry], dockerfile: str, listed_at_ns: in
     """Return the stamps of `entries`. The Dockerfile and whatever may still be changing get new ones each time."""
     dockerfile = posixpath.normpath(dockerfile)
     stamps = []
-    for _, name, status in entries:
-        # The status of a file that is sent without its content has no exact times.
-        times = (status.st_mtime_ns, status.st_ctime_ns)
-        if name == dockerfile or None in times or any(abs(listed_at_ns - at_ns) < SETTLED_NS for at_ns in times):
+    for entry in entries:
+        status = entry.status
+        modified_ns, changed_ns = status.st_mtime_ns, status.st_ctime_ns
+        is_recent = abs(listed_at_ns - modified_ns) < SETTLED_NS or abs(listed_at_ns - changed_ns) < SETTLED_NS
+        if is_recent or entry.name == dockerfile:
             stamps.append(os.urandom(STAMP_BYTES))
         else:
-            facts = (name, status.st_mode, status.st_size, status.st_ino, times)
-            stamps.append(hashlib.blake2b(ascii(facts).encode(), digest_size=STAMP_BYTES).digest())
+            facts = f"{status.st_mode} {entry.size} {status.st_ino} {modified_ns} {changed_ns} {entry.name}"
+            stamps.append(hashlib.blake2s(os.fsencode(facts), digest_size=STAMP_BYTES).digest())
     return b"".join(stamps)
 
 
@@ -97,7 +98,7 @@ def _archive(entries: Sequence[ContextEntry]) -> Generator[bytes]:
     """Yield the tar archive in chunks. Blocks."""
     pending = bytearray()
     for entry in entries:
-        size = entry.status.st_size if stat.S_ISREG(entry.status.st_mode) else 0
+        size = entry.size
         try:
             for piece in chain([_header(entry)], _content(entry.path, size), [bytes(-size % _BLOCK_BYTES)]):
                 pending += piece
@@ -119,7 +120,7 @@ def _header(entry: ContextEntry) -> bytes:
         info.type = tarfile.SYMTYPE
         info.linkname = str(Path(entry.path).readlink())
     else:
-        info.size = entry.status.st_size
+        info.size = entry.size
     return info.tobuf(tarfile.PAX_FORMAT)
 
 

@@ -76,8 +76,10 @@ class IgnoreRules:
 
         BuildKit reads a file only if the last line that matches it or a directory above it is an exception.
         """
+        if not self._exceptions:
+            return False
         matching: list[int] = []
-        while path and self._exceptions:
+        while path:
             matching += self._matching(path)
             path = path.rpartition("/")[0]
         return self._ends_excluded(sorted(matching))

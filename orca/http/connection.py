@@ -16,7 +16,8 @@ from orca.http.messages import Headers
 if TYPE_CHECKING:
     import httpcore
 
-_RECEIVE_BYTES: Final = 64 * 1024
+_RECEIVE_BYTES: Final = 256 * 1024
+"""A read costs as much as copying this many bytes."""
 _SEND_BYTES: Final = 256 * 1024
 _QUOTED_BYTES_MAX: Final = 200
 
@@ -50,8 +51,11 @@ class HttpStream:
 
         self._is_unfinished = True
         self._is_interrupted = True
-        with self._transport.our_errors():
+        try:  # Docker sends each log line as a piece, which is too often for a context manager
             piece = await anext(self._pieces, None)
+        except Exception as error:
+            self._transport.raise_our_error(error)
+            raise
         self._is_interrupted = False
         if piece is None:
             self._is_unfinished = False
@@ -104,6 +108,7 @@ class HttpConnection(trio.abc.AsyncResource):
         self._transport = _Transport(stream)
         origin = httpcore.Origin(b"http", b"server", 80)  # never sent or resolved
         self._http = httpcore.AsyncHTTP11Connection(origin, cast("httpcore.AsyncNetworkStream", self._transport))
+        self._http.READ_NUM_BYTES = _RECEIVE_BYTES
         self._response: HttpStream | None = None
 
     @property
@@ -148,8 +153,12 @@ class HttpConnection(trio.abc.AsyncResource):
             content=body,
         )
 
-        with self._transport.exchange(timeout_s, is_streamed=not isinstance(body, bytes)), self._transport.our_errors():
-            response = await self._http.handle_async_request(request)
+        with self._transport.exchange(timeout_s, is_streamed=not isinstance(body, bytes)):
+            try:
+                response = await self._http.handle_async_request(request)
+            except Exception as error:
+                self._transport.raise_our_error(error)
+                raise
         self._response = HttpStream(response, self._transport)
         return self._response
 
@@ -184,20 +193,19 @@ class _Transport:
         with trio.fail_at(math.inf) as self._head_scope:
             yield
 
-    @contextlib.contextmanager
-    def our_errors(self) -> Iterator[None]:
+    def raise_our_error(self, error: Exception) -> None:
+        """Raise the equivalent of an error of httpcore's, and return for any other."""
         import httpcore
 
-        try:
-            yield
-        except httpcore.LocalProtocolError as error:
-            raise ValueError(str(error)) from error
-        except httpcore.RemoteProtocolError as error:
-            if not self._is_at_end:
-                raise PeerProtocolError(f"the response is not valid HTTP/1.1: {error}") from error
-            if self.start:
-                raise CutOffError("the server's response was cut off") from error
-            raise trio.BrokenResourceError("the server closed the connection before responding") from error
+        if isinstance(error, httpcore.LocalProtocolError):
+            raise ValueError(str(error)) from error  # noqa: TRY004 - the request is invalid
+        if not isinstance(error, httpcore.RemoteProtocolError):
+            return
+        if not self._is_at_end:
+            raise PeerProtocolError(f"the response is not valid HTTP/1.1: {error}") from error
+        if self.start:
+            raise CutOffError("the server's response was cut off") from error
+        raise trio.BrokenResourceError("the server closed the connection before responding") from error
 
     async def write(self, buffer: bytes, timeout: float | None = None) -> None:
         """Send part of a streamed request. Any other request is sent in one piece, by the first `read`."""

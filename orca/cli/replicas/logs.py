@@ -89,9 +89,20 @@ async def _print(session: Session, request: LogRequest, *, with_time: bool) -> N
     console, name = session.console, request.name
     widest = 0
     services: dict[str, int] = {}
+    prefixes: dict[tuple[str, int | None], str] = {}
+
+    def prefix_of(record: LogRecord) -> str:
+        nonlocal widest
+        label = f"{display_name(record.service)}.{record.slot + 1}"
+        if record.revision is not None:
+            label += f" (revision {record.revision}, {record.allocation})"
+        if len(label) > widest:
+            widest = len(label)
+            prefixes.clear()
+        style = PREFIX_STYLES[(services.setdefault(record.service, len(services)) + record.slot) % len(PREFIX_STYLES)]
+        return paint(f"{label:<{widest}} |", style, is_coloured=console.is_coloured)
 
     def show(record: LogRecord) -> None:
-        nonlocal widest
         if console.as_json:
             console.data(record, is_streamed=True)
             return
@@ -99,14 +110,11 @@ async def _print(session: Session, request: LogRequest, *, with_time: bool) -> N
             console.out.flush()
             console.problem(f"warning: {record.text}", "yellow")
             return
-        label = f"{display_name(record.service)}.{record.slot + 1}"
-        if record.revision is not None:
-            label += f" (revision {record.revision}, {record.allocation})"
-        widest = max(widest, len(label))
-        style = PREFIX_STYLES[(services.setdefault(record.service, len(services)) + record.slot) % len(PREFIX_STYLES)]
+        replica = (record.allocation, record.revision)
+        if replica not in prefixes:
+            prefixes[replica] = prefix_of(record)
         time_text = f"{_iso_timestamp(record.at_ms)} " if with_time else ""
-        prefix = paint(f"{label:<{widest}} |", style, is_coloured=console.is_coloured)
-        console.out.write(f"{prefix} {time_text}{record.text}\n")
+        console.out.write(f"{prefixes[replica]} {time_text}{record.text}\n")
         if request.follow:
             console.out.flush()
 

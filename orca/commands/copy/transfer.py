@@ -23,8 +23,8 @@ from orca.model.ids import AllocationId
 from orca.model.replica_path import Placement, ReplicaPathKind
 from orca.tar_extraction import extract
 
-CHUNK_BYTES: Final = 256 * 1024
-_WRITE_BYTES: Final = 2**20
+CHUNK_BYTES: Final = 2**20
+"""A trip to a thread costs more than copying a smaller chunk does."""
 _in_thread = partial(trio.to_thread.run_sync, abandon_on_cancel=True)
 
 
@@ -98,7 +98,7 @@ class Transfer:
 
     def _pack(self, path: str, name: str, archive: IO[bytes]) -> None:
         real = Path(path).parent.resolve() / Path(path).name if name else Path(path).resolve()
-        with tarfile.open(fileobj=archive, mode="w") as tar:
+        with tarfile.open(fileobj=archive, mode="w", copybufsize=CHUNK_BYTES) as tar:
             for member, content in safe_paths.tar_members(real, name or "."):
                 member.mtime = int(member.mtime)  # as `docker cp` does; a fraction needs a second header
                 if not self.keeps_owner:
@@ -125,7 +125,7 @@ async def store_archive(download: AbstractAsyncContextManager[AsyncIterator[byte
     async with download as chunks:
         async for chunk in chunks:
             pending += chunk
-            if len(pending) >= _WRITE_BYTES:  # a trip to a thread costs more than a chunk does
+            if len(pending) >= CHUNK_BYTES:
                 size += await _store(pending, archive)
                 pending = bytearray()
     return size + await _store(pending, archive)

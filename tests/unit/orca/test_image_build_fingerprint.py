@@ -22,6 +22,11 @@ def digest(files=(), *, mode=0o644, mtime=0, **options):
     return read_source(buffer, ImageBuild(tag="web", **options)).digest
 
 
+def test_digest_is_the_one_that_the_last_release_has_stored():
+    files = {"caf\udce9'": b"1", ".git/HEAD": b"x", "a/.gitignore": b""}
+    assert digest(files) == "756c99e3a1f1fc104ca9d51a360f6d3011bb6588db1e16ea793181173c13ab30"
+
+
 def test_another_checkout_is_the_same_source():
     assert digest() == digest({".git/HEAD": b"x"}, mode=0o664, mtime=9)
     assert digest() == digest({"submodule/.git": b"gitdir: x", ".orca-contexts/0/.git/HEAD": b"x"})
