@@ -9,6 +9,7 @@ import subprocess
 import tempfile
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
+from functools import cache
 from pathlib import Path
 from typing import Final
 
@@ -36,6 +37,7 @@ class TrackedFiles:
         self._commit = commit
         self._repositories: dict[Path, Path | None] = {}
         self._indexes: dict[Path, _Index] = {}
+        self._real_path = cache(os.path.realpath)
 
     @property
     def is_commit(self) -> bool:
@@ -50,7 +52,7 @@ class TrackedFiles:
         if self._commit is not None:
             return os.path.lexists(path)
 
-        path = _without_links(path)
+        path = self._without_links(path)
         repository = self.repository_of(path)
         if repository is None:
             return os.path.lexists(path) and not (is_env_file or has_env_file_name(path))
@@ -84,7 +86,7 @@ class TrackedFiles:
         with tempfile.TemporaryDirectory() as empty:
             _run_git(top, "init", "--quiet", "--bare", "--template=", empty)
             options = (f"--git-dir={empty}", "--work-tree=.", "-c", f"core.excludesFile={os.devnull}")
-            names = [f"./{os.path.relpath(path, top)}" for path in paths if _without_links(path) == path]
+            names = [f"./{os.path.relpath(path, top)}" for path in paths if self._without_links(path) == path]
             words = ("check-ignore", "--no-index", "-z", "--stdin")
             return [top / name for name in _run_git(top, *options, *words, names=names)]
 
@@ -99,6 +101,11 @@ class TrackedFiles:
             else:
                 self._repositories[path] = None if path == path.parent else self.repository_of(path.parent)
         return self._repositories[path]
+
+    def _without_links(self, path: Path) -> Path:
+        """Resolve the directories of `path`. Git tracks a link itself, and not what it points to."""
+        directory, name = os.path.split(os.path.abspath(path))  # noqa: PTH100 - `absolute` would keep `..`
+        return Path(self._real_path(directory), name)
 
     def _index_of(self, repository: Path) -> _Index:
         if repository not in self._indexes:
@@ -117,12 +124,6 @@ class TrackedFiles:
 def has_env_file_name(path: Path) -> bool:
     """Return whether `path` is an env file even if no service file names it as one."""
     return path.name == ".env"
-
-
-def _without_links(path: Path) -> Path:
-    """Resolve the directories of `path`. Git tracks a link itself, and not what it points to."""
-    path = Path(os.path.abspath(path))  # noqa: PTH100 - `absolute` would keep `..`
-    return Path(os.path.realpath(path.parent), path.name)
 
 
 def _is_checkout(directory: Path) -> bool:

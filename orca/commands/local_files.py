@@ -6,6 +6,7 @@ import os
 import stat
 import tarfile
 import zipfile
+import zlib
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import IO, Final, NamedTuple
@@ -22,6 +23,7 @@ ARCHIVE_BYTES_MAX: Final = 250 * 2**20
 _ENTRY_BYTES: Final = 4 * tarfile.BLOCKSIZE  # the headers and the padding of an entry
 _PERMISSIONS_MAX: Final = 20
 _CHUNK_BYTES: Final = 2**20
+_SAMPLE_BYTES: Final = 2**13
 Parts = tuple[str, ...]
 
 
@@ -100,7 +102,7 @@ def seed_digest(files: Iterable[LocalFile]) -> str:
 
 def pack_seed(files: Iterable[LocalFile], output: IO[bytes]) -> None:
     """Write `files` as a tar archive, with their modes and numeric owners."""
-    with tarfile.open(fileobj=output, mode="w") as tar:
+    with tarfile.open(fileobj=output, mode="w", copybufsize=_CHUNK_BYTES) as tar:
         for file in files:
             tar.add(file.path, "/".join(("files", *file.parts)), recursive=False, filter=_without_owner_names)
 
@@ -133,19 +135,26 @@ def pack_manifest(root: Path, manifest: Manifest, output: IO[bytes]) -> None:
         by_content = {file.sha256: (name, file) for name, file in sorted(manifest.files.items())}
         for sha256, (name, file) in by_content.items():
             path = root / os.fsdecode(name)
-            member = zipfile.ZipInfo(sha256.hex())
-            member.compress_type, member.compress_level = zipfile.ZIP_DEFLATED, 1
-
             found = hashlib.sha256()
-            with (
-                io.BytesIO(safe_paths.link_target(path)) if file.is_link else path.open("rb") as content,
-                archive.open(member, "w") as packed,
-            ):
-                while chunk := content.read(_CHUNK_BYTES):
-                    found.update(chunk)
-                    packed.write(chunk)
+            with io.BytesIO(safe_paths.link_target(path)) if file.is_link else path.open("rb") as content:
+                chunk = content.read(_CHUNK_BYTES)
+                with archive.open(_member(sha256.hex(), chunk), "w") as packed:
+                    while chunk:
+                        found.update(chunk)
+                        packed.write(chunk)
+                        chunk = content.read(_CHUNK_BYTES)
             if found.digest() != sha256:
                 raise ConflictError(f"{path} changed while it was read; nothing was changed", hint="deploy again")
+
+
+def _member(name: str, first_chunk: bytes) -> zipfile.ZipInfo:
+    """Return the entry for a file. Deflate is slowest where it gains nothing, as for pictures and videos."""
+    member = zipfile.ZipInfo(name)
+    sample = first_chunk[-_SAMPLE_BYTES:]
+    if len(sample) < _SAMPLE_BYTES or len(zlib.compress(sample, 1)) < 0.9 * _SAMPLE_BYTES:
+        member.compress_type = zipfile.ZIP_DEFLATED
+        member.compress_level = 1
+    return member
 
 
 def notable_permissions(files: Iterable[LocalFile], mounted: Iterable[Parts]) -> dict[str, Permissions]:

@@ -13,7 +13,7 @@ from orca.errors import InvalidRequestError
 from orca.model.ids import BlobDigest
 
 _IN_MEMORY_BYTES_MAX: Final = 2**20
-_CHUNK_BYTES: Final = 2**18
+_CHUNK_BYTES: Final = 2**20
 
 
 class SpooledBlob:

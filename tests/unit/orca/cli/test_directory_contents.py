@@ -5,16 +5,18 @@ import posixpath
 import random
 import tarfile
 import tracemalloc
+import zipfile
 
 import pytest
 import trio
 
 from orca.cli.services.deploy_input import load_for_cluster
 from orca.cli.services.service_files import FileOptions
+from orca.commands import local_files
 from orca.commands.project_directories import Upload
 from orca.model.harm import HarmKind
 from orca.model.sources.directories import DirectoriesReply, ProjectDirectory
-from orca.model.sources.sent_files import decode_manifest, files_labels
+from orca.model.sources.sent_files import Manifest, decode_manifest, files_labels
 from orca.model.sources.variables import ProjectVariables, VariablesReply
 from tests.process.daemon.repository import Repository
 from tests.support.docker_compose import write_files
@@ -123,3 +125,19 @@ def test_large_directory_is_not_held_in_memory(tmp_path):
         tracemalloc.stop()
     assert [len(blob) > 24 * 2**20 for blob in given.archives.values()] == [True, True]
     assert peak_bytes < 12 * 2**20
+
+
+def test_only_files_that_shrink_are_compressed(tmp_path):
+    contents = {"page.html": b"<p>text</p>" * 200_000, "video": random.Random(0).randbytes(3 * 2**20)}
+    for name, content in contents.items():
+        (tmp_path / name).write_bytes(content)
+    files = [file for file in local_files.walk(tmp_path) if not file.is_directory]
+    manifest = Manifest(files=local_files.describe(files, is_from_git=True), released=(), is_from_git=True)
+
+    blob = io.BytesIO()
+    local_files.pack_manifest(tmp_path, manifest, blob)
+
+    with zipfile.ZipFile(blob) as archive:
+        packed = {archive.read(member): member.compress_type for member in archive.infolist()}
+    assert packed[contents["page.html"]] == zipfile.ZIP_DEFLATED
+    assert packed[contents["video"]] == zipfile.ZIP_STORED
