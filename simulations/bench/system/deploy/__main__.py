@@ -16,7 +16,8 @@ totals. Container starts take much of the shared cores, so the control plane mat
 - `source`: one changed source line, until it is served. The peer is Compose on one host.
 - `builds`: `orca deploy --detach` and `docker build` on one host, with 50,000 small files in the context.
 - `copies`: `cp` and `logs` of large inputs, on one host. The peer is Docker's command line.
-- `idle`: the mean CPU time of a node beside twelve idle projects, a minute after their deploy.
+- `binds`: the first deploy of a directory with those inputs, from a workstation. The peer is `docker cp` over SSH.
+- `idle`: the mean CPU time of a node a minute after twelve projects were deployed, and after 35 were deleted.
 - `host-death`: a host other than the leader loses power. Timed until ten replicas on the others have responded, and
   until the last failed request to the two remaining proxies, or to the tasks that Swarm lists.
 - `leader-death`: the leader loses power. Timed until a survivor accepts a new service, with 2 s per attempt.
@@ -88,6 +89,7 @@ TRIALS: Final[dict[str, dict[str, Trial]]] = {
     "source": {ORCA: _on(OrcaCluster, source_change.on_orca), COMPOSE: source_change.on_compose},
     "builds": {ORCA: large_inputs.builds_on_orca, DOCKER: large_inputs.builds_on_docker},
     "copies": {ORCA: large_inputs.copies_on_orca, DOCKER: large_inputs.copies_on_docker},
+    "binds": {ORCA: large_inputs.binds_on_orca, DOCKER: large_inputs.binds_on_docker},
     "idle": {ORCA: idle_projects.on_orca, SWARM: idle_projects.on_swarm},
     "host-death": _against_swarm(parts.host_death),
     "leader-death": _against_swarm(parts.leader_death),
@@ -103,7 +105,7 @@ def _enter(host: Namespace) -> None:
 
 def _measure(chosen: Sequence[str], engine: Docker, rounds: int, rate: float) -> Samples:
     samples: Samples = defaultdict(lambda: defaultdict(list))
-    with powered_off_cluster([engine] * HOSTS, is_on_disk=True) as bed:
+    with powered_off_cluster([engine] * HOSTS, is_on_disk=True, has_workstation="binds" in chosen) as bed:
         bed.provision(bed.hosts)
         _enter(bed.client)
         for part in chosen:

@@ -90,6 +90,36 @@ def _copies(host: Host, directory: str, program: str, container: str) -> Results
     return results
 
 
+def binds_on_orca(hosts: Sequence[Host], _users: Users) -> Results:
+    """Time the first deploy of a service whose directory has files, from the workstation."""
+    OrcaCluster(hosts[:1])
+    workstation = hosts[0].workstation
+    workstation.use_cluster(hosts[:1])
+    name = _new_inputs(workstation)
+
+    results = {}
+    for kind in ("small", "large"):
+        service = f'{{image: "{WEB_IMAGE}", {_IDLE}, volumes: ["./{kind}:/data"]}}'
+        workstation.path(f"{name}/compose.yaml").write_text(f"services: {{web: {service}}}\n")
+        results[f"first files: {kind}"] = _seconds(workstation, name, f"orca deploy --project={name}-{kind}")
+    return results
+
+
+def binds_on_docker(hosts: Sequence[Host], _users: Users) -> Results:
+    """Time `docker run` and `docker cp` over SSH, since Docker sends no files for a bind."""
+    host, workstation = hosts[0], hosts[0].workstation
+    workstation.write_names()
+    name = _new_inputs(workstation)
+    docker = f"docker --host=ssh://{host.name}{host.directory}/docker.sock"
+
+    results = {}
+    for kind in ("small", "large"):
+        start = f"{docker} run --detach --name={name}-{kind} --volume=/data {WEB_IMAGE} sleep 9999"
+        copy = f"{docker} cp {kind} {name}-{kind}:/data"
+        results[f"first files: {kind}"] = _seconds(workstation, name, f"{start} && {copy}")
+    return results
+
+
 def _new_directory(host: Host) -> str:
     name = f"large{time.time_ns()}"
     host.path(name).mkdir()
