@@ -22,8 +22,8 @@ class KnownImage(msgspec.Struct, frozen=True, kw_only=True):
     """Catalog entry.
 
     `keeps`: paths that must outlive a replica. `is_alone`: two replicas would corrupt these files. `is_cache`: no
-    volume unless requested. `health`: an HTTP path or a command. `database_env`: the variable that creates a database
-    on first start. `also`: alternative names.
+    volume unless requested. `health`: an HTTP path or a command. `is_ready_by_port`: check only the port instead.
+    `database_env`: the variable that creates a database on first start. `also`: alternative names.
     """
 
     image: str
@@ -33,6 +33,7 @@ class KnownImage(msgspec.Struct, frozen=True, kw_only=True):
     is_alone: bool = False
     is_cache: bool = False
     health: str | tuple[str, ...] = ""
+    is_ready_by_port: bool = False
     env: Mapping[str, str] = {}
     command: tuple[str, ...] = ()
     link: Link | None = None
@@ -104,7 +105,7 @@ CATALOG: Final[Mapping[str, KnownImage]] = {
         memory="1Gi",
         keeps=("/data/db",),
         is_alone=True,
-        health=("mongosh", "--quiet", "--eval", "db.adminCommand('ping')"),
+        is_ready_by_port=True,  # a command in the container would reach the server that only creates the first user
         env={
             "MONGO_INITDB_ROOT_USERNAME": "root",
             "MONGO_INITDB_ROOT_PASSWORD": "${secrets.NAME_password}",
@@ -139,7 +140,7 @@ CATALOG: Final[Mapping[str, KnownImage]] = {
         memory="512Mi",
         keeps=("/var/lib/rabbitmq",),
         is_alone=True,
-        health=("rabbitmq-diagnostics", "-q", "ping"),
+        is_ready_by_port=True,  # an early command would create the Erlang cookie, which the server then cannot read
         env={"RABBITMQ_DEFAULT_USER": "orca", "RABBITMQ_DEFAULT_PASS": "${secrets.NAME_password}"},
         also=("rabbit",),
     ),

@@ -180,6 +180,8 @@ def _networking(lines: _Lines, wish: RequestedService, known: KnownImage) -> Non
         lines.put("domains", wish.domains, "served by every node; point DNS at any of them")
     if wish.health:
         lines.put("health", wish.health)
+    elif known.is_ready_by_port:
+        lines.put("readiness", {"tcp": port})
     elif isinstance(known.health, tuple):
         lines.put("readiness", {"exec": list(known.health), "interval": "10s", "timeout": "5s"})
     elif known.health and known.is_alone:

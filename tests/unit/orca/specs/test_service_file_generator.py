@@ -5,7 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from orca.errors import InvalidRequestError
-from orca.model.spec import ContainerImage, ServiceSpec
+from orca.model.spec import ContainerImage, ExecCheck, ServiceSpec, TcpCheck
 from orca.model.units import parse_bytes
 from orca.specs.image_catalog import CATALOG, NAMES
 from orca.specs.project_validation import check_services
@@ -41,6 +41,18 @@ def test_database_keeps_its_data_in_one_replica_and_has_its_password_as_a_secret
     assert found.secrets == ("default/main_db_password",)
     assert "orca secrets set main_db_password" in found.text
     assert spec.resources.memory_bytes == 2**30
+
+
+@pytest.mark.parametrize(
+    ("name", "check"),
+    [
+        ("postgres", ExecCheck(command=("pg_isready", "-h", "127.0.0.1", "-U", "postgres"))),
+        ("mongo", TcpCheck(port=27017)),
+        ("rabbitmq", TcpCheck(port=5672)),
+    ],
+)
+def test_probe_neither_passes_on_a_temporary_server_nor_disturbs_a_first_start(name, check):
+    assert made(name).readiness.check == check
 
 
 @pytest.mark.parametrize(
