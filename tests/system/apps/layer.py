@@ -84,9 +84,17 @@ class Layer:
             run("dpkg", "--extract", archive, unpacked)
         _copy(unpacked, patterns, self.root)
 
+    def add_curl(self):
+        """Add this machine's curl for a health check. The base image is of the same Debian."""
+        program = Path("/usr/bin/curl")
+        self._add_program("curl", program.read_bytes())
+        self.add_directories("/usr/lib")
+        for library in _libraries(program):
+            shutil.copy(library, self.path("/usr/lib"))
+
     def add_conda_package(self, package, patterns):
         """Add the matching files of a conda-forge environment in `CONDA_PREFIX`, with the libraries that they load."""
-        prefix = self._scratch / "conda"
+        prefix = self._scratch / "conda" / package
         run(*MICROMAMBA_CREATE, f"--prefix={prefix}", f"--relocate-prefix={CONDA_PREFIX}", "--always-copy", package)
         target = self.path(CONDA_PREFIX)
         _copy(prefix, patterns, target)

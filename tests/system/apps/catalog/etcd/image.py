@@ -9,7 +9,8 @@ SETTINGS = {
 
 
 def install(layer, version):
-    layer.add_debian_packages([f"etcd-server={version}-*"], ["/usr/bin/etcd"])
+    packages = [f"etcd-server={version}-*", f"etcd-client={version}-*"]
+    layer.add_debian_packages(packages, ["/usr/bin/etcd", "/usr/bin/etcdctl"])
     layer.add_link("/usr/local/bin/etcd", "/usr/bin/etcd")
 
 

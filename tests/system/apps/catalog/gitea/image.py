@@ -28,6 +28,7 @@ def install(layer, version):
         layer.add_link(f"/usr/bin/{command}", "git")
     layer.add_user("git", UID, "/var/lib/gitea/git")
     layer.add_directories("/var/lib/gitea", "/etc/gitea", uid=UID)
+    layer.add_curl()
 
 
 def images(version):

@@ -12,6 +12,7 @@ SETTINGS = {
 
 def install(layer, version):
     layer.add_debian_packages([f"influxdb={version}*"], ["/usr/bin/influxd"])
+    layer.add_curl()
 
 
 def images(version):

@@ -14,6 +14,7 @@ def install(layer, version):
     layer.add_conda_package(f"meilisearch={version}", ["bin/meilisearch"])
     layer.add_link("/usr/bin/meilisearch", f"{CONDA_PREFIX}/bin/meilisearch")
     layer.add_directories("/meili_data")
+    layer.add_curl()
 
 
 def images(version):

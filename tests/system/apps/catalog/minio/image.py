@@ -13,6 +13,7 @@ SETTINGS = {
 
 def install(layer, version):
     layer.add_conda_package(f"minio-server={version}", ["bin/minio"])
+    layer.add_conda_package("minio-client", ["bin/mc"])
 
 
 def images(version):

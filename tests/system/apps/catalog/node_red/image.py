@@ -10,6 +10,7 @@ SETTINGS = {
     "Entrypoint": ["./entrypoint.sh"],
     "Env": [f"NODE_PATH={HOME}/node_modules:/data/node_modules", "FLOWS=flows.json"],
     "ExposedPorts": {"1880/tcp": {}},
+    "Healthcheck": {"Test": ["CMD-SHELL", "node /healthcheck.js"]},
 }
 
 

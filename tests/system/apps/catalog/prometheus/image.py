@@ -16,6 +16,7 @@ SETTINGS = {
 def install(layer, version):
     layer.add_debian_packages([f"prometheus={version}+*"], ["/usr/bin/prometheus", "/usr/share/prometheus"])
     layer.add_directories("/etc/prometheus", "/prometheus", uid=NOBODY)
+    layer.add_curl()
 
 
 def images(version):

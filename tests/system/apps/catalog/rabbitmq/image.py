@@ -1,4 +1,4 @@
-"""conda-forge's RabbitMQ as `rabbitmq`, without its command line tools."""
+"""conda-forge's RabbitMQ as `rabbitmq`."""
 
 import re
 
@@ -23,8 +23,9 @@ SETTINGS = {
 
 
 def install(layer, version):
-    files = ["bin/erl", "bin/epmd", "lib/erlang", "lib/rabbitmq/sbin", "lib/rabbitmq/plugins"]
-    layer.add_conda_package(f"rabbitmq-server={version}", files)
+    erlang = ["bin/erl", "bin/epmd", "bin/escript", "lib/erlang"]
+    rabbitmq = ["lib/rabbitmq/sbin", "lib/rabbitmq/plugins", "lib/rabbitmq/escript/rabbitmq-diagnostics"]
+    layer.add_conda_package(f"rabbitmq-server={version}", [*erlang, *rabbitmq])
     libraries = f"{CONDA_PREFIX}/lib/erlang/lib"
     layer.remove(f"{libraries}/*/src", *(f"{libraries}/{name}-*" for name in UNUSED_LIBRARIES))
 

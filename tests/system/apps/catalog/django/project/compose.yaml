@@ -8,7 +8,7 @@ x-app: &app
     CELERY_BROKER_URL: redis://:${REDIS_PASSWORD}@redis:6379/0
   depends_on:
     db: { condition: service_healthy }
-    redis: { condition: service_started }
+    redis: { condition: service_healthy }
 
 services:
   web:
@@ -27,6 +27,11 @@ services:
     image: redis:7
     restart: unless-stopped
     command: redis-server --appendonly yes --requirepass ${REDIS_PASSWORD}
+    healthcheck:
+      test: [CMD-SHELL, "redis-cli -a ${REDIS_PASSWORD} --no-auth-warning ping | grep PONG"]
+      interval: 10s
+      timeout: 5s
+      retries: 5
     volumes:
       - redis:/data
 

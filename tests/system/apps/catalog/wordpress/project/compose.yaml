@@ -2,7 +2,8 @@ services:
   wordpress:
     image: wordpress:${VERSION}
     restart: always
-    depends_on: [db]
+    depends_on:
+      db: { condition: service_healthy }
     ports: ["8080:80"]
     environment:
       WORDPRESS_DB_HOST: db
@@ -21,6 +22,12 @@ services:
       MARIADB_USER: wordpress
       MARIADB_PASSWORD: ${DB_PASSWORD}
       MARIADB_ROOT_PASSWORD: ${DB_ROOT_PASSWORD}
+    healthcheck:
+      test: [CMD, healthcheck.sh, --connect, --innodb_initialized]
+      start_period: 10s
+      interval: 10s
+      timeout: 5s
+      retries: 3
     volumes:
       - db:/var/lib/mysql
 
