@@ -102,7 +102,7 @@ class KeptContexts:
         key = (listing.project, listing.tag, listing.other_count)
         stamps = [listing.stamps[start : start + STAMP_BYTES] for start in range(0, len(listing.stamps), STAMP_BYTES)]
         try:
-            context = self._take(key) or await trio.to_thread.run_sync(KeptContext, key)
+            context = await self._take_untouched(key) or await trio.to_thread.run_sync(KeptContext, key)
         except OSError as error:
             raise RuntimeFailedError(f"cannot create a directory for the build: {error}") from error
         try:
@@ -131,6 +131,17 @@ class KeptContexts:
                 await self._put(context.key, context, KEPT_S)
             else:
                 await _delete(context)
+
+    async def _take_untouched(self, key: _Key) -> KeptContext | None:
+        """Many hosts delete old files in the temporary directory. An image would silently lack those."""
+        context = self._take(key)
+        if context is None:
+            return None
+        with trio.CancelScope(shield=True):  # or nothing would delete the context
+            if await trio.to_thread.run_sync(context.tree.is_untouched):
+                return context
+        await _delete(context)
+        return None
 
     def _take(self, place: _Key | str) -> KeptContext | None:
         context, _ = self._waiting.pop(place, (None, 0.0))

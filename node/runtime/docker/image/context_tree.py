@@ -42,6 +42,17 @@ class ContextTree:
         self._opened: set[str] = set()
         """The directories whose status must be set when the changes are over."""
         self._files: set[str] = set()
+        self._changed_at_ns: dict[str, int] = {}
+
+    def is_untouched(self) -> bool:
+        """Return whether no other program has added or deleted an entry since the last change."""
+        try:
+            return self._directory_times() == self._changed_at_ns
+        except OSError:
+            return False
+
+    def _directory_times(self) -> dict[str, int]:
+        return {path: os.lstat(path).st_ctime_ns for path in self._directories}
 
     def unpack(self, tar: BinaryIO | Path) -> list[str]:
         """Add the entries of `tar`, and return their normalized names in order.
@@ -81,6 +92,7 @@ class ContextTree:
                 if (status := self._directories[path]) is not None:
                     _set_status(path, status)
             self._opened.clear()
+            self._changed_at_ns = self._directory_times()
         except (tarfile.TarError, EOFError, zlib.error, ValueError, OverflowError) as error:
             raise InvalidRequestError(f"invalid build context: {str(error).splitlines()[0]}") from error
         except OSError as error:

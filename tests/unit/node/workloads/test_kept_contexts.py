@@ -121,6 +121,20 @@ async def test_only_the_dockerfile_and_changed_files_are_sent_again(build):
     assert (await send(contexts, build))[0] == ["Dockerfile", "new"]
 
 
+@pytest.mark.parametrize("deleted", ["context/src/old", "context/src", "."])
+async def test_files_that_a_cleaner_has_deleted_on_the_node_are_sent_again(build, scratch, deleted):
+    root, contexts = Path(build.context), KeptContexts()
+    (root / "src").mkdir()
+    (root / "src/old").write_text("1")
+    _, files, _ = await send(contexts, build)
+
+    await trio.sleep(0.011)  # the kernel's clock for files ticks at least this often
+    (kept,) = scratch.iterdir()
+    shutil.rmtree(kept / deleted) if (kept / deleted).is_dir() else (kept / deleted).unlink()
+
+    assert (await send(contexts, build))[:2] == (["Dockerfile", "src", "src/old"], files)
+
+
 async def test_file_that_had_only_just_changed_is_sent_again(build, monkeypatch):
     monkeypatch.setattr(build_upload, "SETTLED_NS", 3600 * 10**9)
     contexts = KeptContexts()
