@@ -102,7 +102,7 @@ def seed_digest(files: Iterable[LocalFile]) -> str:
 
 def pack_seed(files: Iterable[LocalFile], output: IO[bytes]) -> None:
     """Write `files` as a tar archive, with their modes and numeric owners."""
-    with tarfile.open(fileobj=output, mode="w", copybufsize=_CHUNK_BYTES) as tar:
+    with tarfile.TarFile(fileobj=output, mode="w", copybufsize=_CHUNK_BYTES) as tar:
         for file in files:
             tar.add(file.path, "/".join(("files", *file.parts)), recursive=False, filter=_without_owner_names)
 

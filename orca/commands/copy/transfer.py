@@ -98,7 +98,7 @@ class Transfer:
 
     def _pack(self, path: str, name: str, archive: IO[bytes]) -> None:
         real = Path(path).parent.resolve() / Path(path).name if name else Path(path).resolve()
-        with tarfile.open(fileobj=archive, mode="w", copybufsize=CHUNK_BYTES) as tar:
+        with tarfile.TarFile(fileobj=archive, mode="w", copybufsize=CHUNK_BYTES) as tar:
             for member, content in safe_paths.tar_members(real, name or "."):
                 member.mtime = int(member.mtime)  # as `docker cp` does; a fraction needs a second header
                 if not self.keeps_owner:
