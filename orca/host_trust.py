@@ -8,9 +8,12 @@ Both accept what curl and Docker accept. Python by itself refuses an authority f
 """
 
 import functools
+import os
 import runpy
 import sys
 from typing import TYPE_CHECKING, Any
+
+from orca import host_certificates
 
 if TYPE_CHECKING:
     import ssl
@@ -22,7 +25,28 @@ def client_context(*, cafile: str | None = None, cadata: str | None = None) -> s
 
     context = ssl.create_default_context(cafile=cafile, cadata=cadata)
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+    if cafile is None and cadata is None:
+        _add_host_authorities(context)
     return context
+
+
+def _add_host_authorities(context: ssl.SSLContext) -> None:
+    if bundle := _overlooked_bundle():
+        context.load_verify_locations(bundle, host_certificates.DIRECTORY)
+
+
+def _overlooked_bundle() -> str:
+    """Return the host's list of authorities, unless OpenSSL reads it anyway or the user has named another.
+
+    A Python from conda, pyenv or uv may have its own OpenSSL, which knows only the list that it came with.
+    """
+    import ssl
+
+    bundle = next(filter(os.path.isfile, host_certificates.BUNDLES), "")
+    if not bundle or not host_certificates.VARIABLES.isdisjoint(os.environ):
+        return ""
+    loaded = ssl.get_default_verify_paths().cafile
+    return "" if loaded and os.path.samefile(bundle, loaded) else bundle  # noqa: PTH121 - pathlib is slow to import
 
 
 def library_command(module: str) -> list[str]:
@@ -43,8 +67,14 @@ def trust_host_authorities() -> None:
     # `ssl.create_default_context` reads the flag there. Other contexts lose it when they load their authorities.
     vars(sys.modules["_ssl"])["VERIFY_X509_STRICT"] = 0
     paths = ssl.get_default_verify_paths()
-    has_authorities = bool(paths.cafile or paths.capath)  # without any, the executable uses certifi's too
+    # Without any, the executable uses certifi's too.
+    has_authorities = bool(paths.cafile or paths.capath or _overlooked_bundle())
     load = ssl.SSLContext.load_verify_locations
+    load_defaults = ssl.SSLContext.set_default_verify_paths
+
+    def load_defaults_and_hosts(context: ssl.SSLContext) -> None:
+        load_defaults(context)
+        _add_host_authorities(context)
 
     def load_or_replace(context: ssl.SSLContext, cafile: Any = None, capath: Any = None, cadata: Any = None) -> None:
         context.verify_flags &= ~ssl.VERIFY_X509_STRICT
@@ -54,6 +84,7 @@ def trust_host_authorities() -> None:
             load(context, cafile, capath, cadata)
 
     ssl.SSLContext.load_verify_locations = load_or_replace  # type: ignore[method-assign, assignment]
+    ssl.SSLContext.set_default_verify_paths = load_defaults_and_hosts  # type: ignore[method-assign, assignment]
 
 
 if __name__ == "__main__":

@@ -15,6 +15,7 @@ from urllib.parse import unquote, urlsplit
 
 import requests
 
+from orca import host_certificates
 from orca.bundle.archive import Archive
 from orca.bundle.lock import NODE_PLATFORMS, PYTHON, SITE_PACKAGES, Pins, python_of
 from orca.errors import NotAvailableError
@@ -44,7 +45,7 @@ def add_interpreter(platform: str, pins: Pins, archive: Archive) -> None:
 
     # Like a virtual environment, a release must not import what its user has installed for another Python.
     archive.add("pyvenv.cfg", b"include-system-site-packages = false\n")
-    archive.add(f"{SITE_PACKAGES}/sitecustomize.py", Path(__file__).with_name("host_certificates.py").read_bytes())
+    archive.add(f"{SITE_PACKAGES}/sitecustomize.py", Path(host_certificates.__file__).read_bytes())
     if python_of(platform) != PYTHON:  # the other parts are the same for all platforms
         archive.add_link(f"lib/python{python_of(platform)}/site-packages", f"../python{PYTHON}/site-packages")
 

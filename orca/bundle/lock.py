@@ -44,8 +44,8 @@ def python_of(platform: str) -> str:
 
 
 def fingerprint(pins: Pins, *recipe: str) -> str:
-    """Return a short hash of `pins` and of the files in this package that make a part from them."""
+    """Return a short hash of `pins` and of the files, relative to this package, that make a part from them."""
     digest = hashlib.sha256(msgspec.json.encode((PYTHON, GLIBC_MINOR, pins), order="sorted"))
     for name in recipe:
-        digest.update(Path(__file__).with_name(name).read_bytes())
+        digest.update((Path(__file__).parent / name).read_bytes())
     return digest.hexdigest()[:12]

@@ -4,6 +4,7 @@ import contextlib
 import socketserver
 import ssl
 import subprocess
+import sys
 import threading
 from functools import partial
 
@@ -145,6 +146,32 @@ async def test_request_is_sent_only_if_the_host_trusts_the_server(client, way, s
     with contextlib.suppress(OrcaError):
         await CLIENTS[client](server=server, tmp_path=tmp_path, monkeypatch=monkeypatch)
     assert bool(server.requests) == (way != "untrusted")
+
+
+@pytest.mark.parametrize("is_trusted", [True, False])
+@pytest.mark.parametrize(
+    "connect",
+    [
+        "urlopen(url, context=host_trust.client_context())",
+        "host_trust.trust_host_authorities(); urlopen(url, context=ssl.create_default_context())",
+        "host_trust.trust_host_authorities(); import requests; requests.get(url)",
+    ],
+)
+def test_hosts_list_counts_although_pythons_openssl_has_its_own(connect, is_trusted, server, trust, tmp_path):
+    trust("file" if is_trusted else "untrusted")
+    program = f"""
+import os, ssl
+from urllib.request import urlopen
+from orca import host_certificates, host_trust
+host_certificates.BUNDLES = (os.environ.pop("SSL_CERT_FILE"),)
+host_certificates.DIRECTORY = os.environ.pop("SSL_CERT_DIR")
+url = "https://{server.place}/"
+{connect}
+"""
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=60, check=False)
+
+    assert bool(server.requests) == is_trusted, done.stderr
+    assert ("CERTIFICATE_VERIFY_FAILED" in done.stderr) != is_trusted
 
 
 async def test_registry_is_reached_through_the_daemons_proxy(server, trust, monkeypatch, nursery):

@@ -30,7 +30,7 @@ def entry_points() -> list[str]:
     settings = tomllib.loads((ROOT / "pyproject.toml").read_text())
     build_steps = [target.rpartition(".")[0] for target in settings["tool"]["setuptools"]["cmdclass"].values()]
     scripts = [target.partition(":")[0] for target in settings["project"]["scripts"].values()]
-    installed_under_another_name = ["orca.bundle.engine_loader", "orca.bundle.host_certificates"]
+    installed_under_another_name = ["orca.bundle.engine_loader"]
     installed_under_another_name.append("tests.support.hosts.missing_calls")
     return [*build_steps, *scripts, *installed_under_another_name, *(command.module for command in SUBCOMMANDS)]
 

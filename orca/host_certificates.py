@@ -1,4 +1,4 @@
-"""Make a release's OpenSSL trust what its host trusts. A release has this file as `sitecustomize.py`.
+"""Where hosts keep their authorities. A release runs this file as `sitecustomize.py`, so that its OpenSSL uses them.
 
 That OpenSSL was not built for the host's distribution, so it does not know where the certificates are. And since
 3.13, Python refuses private authorities that curl and Docker accept, such as one from a plain `openssl req -x509`.
@@ -9,14 +9,15 @@ That OpenSSL was not built for the host's distribution, so it does not know wher
 import os
 import sys
 
-_BUNDLES = (
+BUNDLES = (
     "/etc/ssl/certs/ca-certificates.crt",  # Debian, Ubuntu and Arch
     "/etc/pki/tls/certs/ca-bundle.crt",  # Fedora and its relatives
     "/etc/ssl/ca-bundle.pem",  # SUSE
     "/etc/ssl/cert.pem",  # macOS
-    f"{os.path.dirname(__file__)}/certifi/cacert.pem",  # a host that has none
 )
-_DIRECTORY = "/etc/ssl/certs"
+DIRECTORY = "/etc/ssl/certs"
+VARIABLES = frozenset({"SSL_CERT_FILE", "SSL_CERT_DIR"})
+"""If one is set, it names the authorities instead."""
 
 
 class _UsualChecks:
@@ -32,11 +33,12 @@ class _UsualChecks:
 
 
 def _use_host_authorities() -> None:
-    if {"SSL_CERT_FILE", "SSL_CERT_DIR"} & os.environ.keys():
+    if not VARIABLES.isdisjoint(os.environ):
         return
-    os.environ["SSL_CERT_FILE"] = next(filter(os.path.isfile, _BUNDLES), "")
-    if os.path.isdir(_DIRECTORY):
-        os.environ["SSL_CERT_DIR"] = _DIRECTORY
+    own_bundle = f"{os.path.dirname(__file__)}/certifi/cacert.pem"  # for a host that has none
+    os.environ["SSL_CERT_FILE"] = next(filter(os.path.isfile, (*BUNDLES, own_bundle)), "")
+    if os.path.isdir(DIRECTORY):
+        os.environ["SSL_CERT_DIR"] = DIRECTORY
 
 
 if __name__ == "sitecustomize":
