@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     import httpcore
 
 _RECEIVE_BYTES: Final = 256 * 1024
-"""A read costs as much as copying this many bytes."""
+"""Each read has a fixed cost in trio and h11, so httpcore's 64 KiB slow a large download."""
 _SEND_BYTES: Final = 256 * 1024
 _QUOTED_BYTES_MAX: Final = 200
 

@@ -64,6 +64,10 @@ class KeptContext:
         if posixpath.normpath(request.dockerfile) in self._entries:
             raise InvalidRequestError("invalid build context: every build must send its Dockerfile, under a new stamp")
 
+        if not self.tree.is_untouched():
+            message = f"another program on the node has changed the files for image {request.tag}"
+            raise ConflictError(message, hint="deploy again")
+
         names = self.tree.unpack(tar)
         if len(names) != len(self._missing):
             raise InvalidRequestError(f"invalid build context: it has {len(names)} of {len(self._missing)} entries")

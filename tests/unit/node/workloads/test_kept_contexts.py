@@ -130,9 +130,27 @@ async def test_files_that_a_cleaner_has_deleted_on_the_node_are_sent_again(build
 
     await trio.sleep(0.011)  # the kernel's clock for files ticks at least this often
     (kept,) = scratch.iterdir()
-    shutil.rmtree(kept / deleted) if (kept / deleted).is_dir() else (kept / deleted).unlink()
+    if (kept / deleted).is_dir():
+        shutil.rmtree(kept / deleted)
+    else:
+        (kept / deleted).unlink()
 
     assert (await send(contexts, build))[:2] == (["Dockerfile", "src", "src/old"], files)
+
+
+async def test_deletion_during_an_upload_fails_that_build_and_not_the_next(build, scratch):
+    root, contexts = Path(build.context), KeptContexts()
+    (root / "old").write_text("1")
+    _, files, _ = await send(contexts, build)
+
+    request, entries = await claim(contexts, build)
+    await trio.sleep(0.011)  # the kernel's clock for files ticks at least this often
+    next(scratch.glob("*/context/old")).unlink()
+    with pytest.raises(ConflictError):
+        async with contexts.claimed(request) as kept:
+            await trio.to_thread.run_sync(kept.complete, await tar_of(entries), request)
+
+    assert (await send(contexts, build))[1] == files
 
 
 async def test_file_that_had_only_just_changed_is_sent_again(build, monkeypatch):
