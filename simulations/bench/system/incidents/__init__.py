@@ -14,6 +14,9 @@ The `unseen` set is labelled in the same way, for its summaries and offered fixe
 incidents, and none cures the other 12. The prompt for summaries is tuned on the other sets. The offered fixes are
 tuned on this one too, so measuring a change to them takes a new set.
 
+The `fresh` set measures the wording of alerts, and `nights` their summaries of a period. Both were written before
+the change that they measure, so do not read them or tune on them.
+
 The root service is the one that an operator has to change or start to end the incident.
 
 `multi_host` has the incidents that need three hosts. `healthy_hour` checks that a healthy project raises no alert.

@@ -20,6 +20,7 @@ def main():
     add_shared_options(parser)
     parser.add_argument("--only", nargs="+", default=[], metavar="NAME", help="run only these incidents")
     parser.add_argument("--batch", type=int, default=8, help="incidents that run at the same time (default: 8)")
+    parser.add_argument("--port-offset", type=int, default=0, metavar="N", help="to run beside other nodes")
     add_record_option(parser)
     options = parser.parse_args()
     incidents, images = load_set(options.set)
@@ -40,7 +41,11 @@ def run_all(incidents, options):
     """Print each result as it arrives, and return the recordings by incident name."""
     recordings = {}
     # The node stops first, so that an interrupt also ends the running and queued incidents.
-    with ThreadPoolExecutor(options.batch) as pool, running_registries() as registries, bench_node(options) as node:
+    with (
+        ThreadPoolExecutor(options.batch) as pool,
+        running_registries() as registries,
+        bench_node(options, port_offset=options.port_offset) as node,
+    ):
         futures = {
             pool.submit(run_incident, Project(node, one.project, registries.open), one): one for one in incidents
         }

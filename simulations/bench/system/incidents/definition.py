@@ -14,6 +14,7 @@ SETS = {
     "while_running": "simulations.bench.system.incidents.while_running.incidents",
     "on_call": "simulations.bench.system.incidents.on_call.incidents",
     "unseen": "simulations.bench.system.incidents.unseen.incidents",
+    "fresh": "simulations.bench.system.incidents.fresh.incidents",
 }
 DEADLINE = "15s"
 """Rollout deadline of a faulty deploy. Working deploys keep the default, because the host may be busy."""
@@ -42,6 +43,14 @@ class Stop:
 @dataclass(frozen=True)
 class Remove:
     service: str
+
+
+@dataclass(frozen=True)
+class SetSecret:
+    """Change a secret, which redeploys the services that use it."""
+
+    name: str
+    value: str
 
 
 @dataclass(frozen=True)
@@ -78,7 +87,7 @@ class ExecOutside:
     command: str
 
 
-Step = Deploy | Restart | Stop | Remove | Exec | ExecOutside
+Step = Deploy | Restart | Stop | Remove | SetSecret | Exec | ExecOutside
 
 
 @dataclass(frozen=True, kw_only=True)

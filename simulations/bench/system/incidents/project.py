@@ -8,7 +8,16 @@ import threading
 from dataclasses import dataclass
 from typing import assert_never
 
-from simulations.bench.system.incidents.definition import DEADLINE, Deploy, Exec, ExecOutside, Remove, Restart, Stop
+from simulations.bench.system.incidents.definition import (
+    DEADLINE,
+    Deploy,
+    Exec,
+    ExecOutside,
+    Remove,
+    Restart,
+    SetSecret,
+    Stop,
+)
 from simulations.bench.system.incidents.services import domain, service_file
 from tests.support.daemon import Node
 from tests.support.http_client import fetch
@@ -74,6 +83,8 @@ class Project:
             case Remove(name):
                 reply = fetch(self.node.api, "DELETE", f"/v1/services/{self.name}/{name}")
                 assert reply.status < 300, reply.text
+            case SetSecret(name, value):
+                self.set_secret(name, value)
             case Exec(name, command):
                 self.node.cli("exec", f"{self.name}/{name}", "--", "sh", "-ec", command).good()
             case ExecOutside(command):
