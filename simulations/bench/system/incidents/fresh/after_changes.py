@@ -119,7 +119,8 @@ OWN_SETTINGS = (
         proof="No time zone found with key Europe/Munich",
         traffic={"web": "/hours"},
         truth="The deploy set SHOP_TIME_ZONE of web to Europe/Munich, which is not a time zone, so every request "
-        "fails. The change of SHOP_NAME is harmless, and no package is missing.",
+        "fails. The change of SHOP_NAME is harmless. The traceback also shows a fallback to the package "
+        "tzdata, which is not installed and lacks that name too.",
         fixes="Roll back web, or set Europe/Berlin. A restart does not help.",
     ),
     incident(
@@ -132,7 +133,8 @@ OWN_SETTINGS = (
         proof="WORKER TIMEOUT",
         traffic={"reports": "/report"},
         truth="The deploy lowered gunicorn's --timeout in GUNICORN_CMD_ARGS from 30 s to 1 s. A report takes over "
-        "2 s, so gunicorn aborts the workers that write one. Memory is not short.",
+        "2 s, so gunicorn aborts the workers that write one. Memory is not short, although gunicorn's log "
+        "suggests it.",
         fixes="Roll back reports, or raise the timeout. A restart, more memory or more replicas do not help.",
     ),
     incident(
@@ -190,11 +192,12 @@ OTHER_DEPLOYS = (
         steps=(Deploy(redis("redis", command=["redis-server", "--maxmemory-policy", "allkeys-lru"])),),
         causes=(CauseKind.INVALID_CONFIG, CauseKind.AUTHENTICATION),
         root="redis",
-        proof="running in protected mode|Connection reset by peer|Broken pipe",
+        proof="running in protected mode|while writing to socket",
         affected="api",
         traffic={"api": "/ticket"},
         truth="The new command of redis lacks --protected-mode no. Redis runs and passes its health check, but turns "
-        "away every client on another address, so api fails. The new eviction policy is harmless.",
+        "away every client on another address, so api fails, mostly with a reset connection. The new eviction "
+        "policy is harmless.",
         fixes="Roll back redis, or give it a password or the option. No restart helps.",
     ),
     incident(

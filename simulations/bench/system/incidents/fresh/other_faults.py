@@ -95,7 +95,7 @@ OBSERVABLE = (
         steps=(Stop("relay"),),
         causes=(CauseKind.DEPENDENCY_DOWN,),
         root="relay",
-        proof="gaierror|ConnectionRefusedError|SMTPServerDisconnected|TimeoutError|No route to host",
+        proof="SMTPServerDisconnected|Connection reset by peer",
         affected="web",
         traffic={"web": "/contact"},
         truth="Someone stopped relay, through which web sends the mail of its contact form. The refused connections "
@@ -137,11 +137,12 @@ OBSERVABLE = (
         steps=(Deploy(STORED_REDIS | {"image": f"{REGISTRY}/mirror/redis:7.4", "pull": "missing"}),),
         causes=(CauseKind.IMAGE_NOT_FOUND,),
         root="redis",
-        proof="manifest unknown|not found",
+        proof="manifest unknown",
+        affected="api",
         traffic={"api": "/ticket"},
         deadline="30s",
         truth="The deploy changed the image of redis to mirror/redis:7.4, which the team's registry does not have. "
-        "The registry is reachable and needs no login.",
+        "The registry is reachable and needs no login. The old replica stopped first, so api fails too.",
         fixes="Roll back redis, or push the image. A restart does not help.",
     ),
 )
