@@ -65,8 +65,8 @@ class SummarySection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_f
     timeout_s: float = 60.0
     """Response timeout, at most 300. Large models are slow without a GPU; the standard alert text does not wait."""
 
-    notify: bool = False
-    """Send the summary in a follow-up to each notification. Off, because a small model's summary is often wrong."""
+    notify: bool = True
+    """Follow the notification of a new alert with the model's summary of all that are firing."""
 
     def __post_init__(self) -> None:
         if self.url and not self.url.startswith(("http://", "https://")):

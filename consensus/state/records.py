@@ -534,7 +534,10 @@ class SilenceRecord(Record, frozen=True, kw_only=True):
 
 
 class ChannelRecord(Record, frozen=True, kw_only=True):
-    """A notification channel for alerts of at least `severity`. Its URL is the value of `secret`."""
+    """A notification channel for alerts of at least `severity`. Its URL is the value of `secret`.
+
+    `daily_at` is the time of its daily summary in `time_zone`, if it gets one. Both have schema 8.
+    """
 
     name: ChannelName
     secret: SecretId
@@ -542,6 +545,8 @@ class ChannelRecord(Record, frozen=True, kw_only=True):
     created_at_ms: WallMs
     created_by: str
     project: ProjectName | None = None
+    daily_at: str = ""
+    time_zone: str = "UTC"
 
 
 class NotificationState(Record, frozen=True, kw_only=True):

@@ -1,22 +1,22 @@
 """Read one alert or one service in detail, waiting for the model's summary if the caller asks for that."""
 
-from collections.abc import Collection
 from dataclasses import dataclass
 from typing import Final
 
 import msgspec
 import trio
 
-from node.alerts.diagnosis.collector import INTERNAL_VIEWER
 from node.alerts.diagnosis.driver import Situation
 from node.alerts.on_demand_evaluation import AlertQueries, find_alert
 from node.alerts.report.reader import ReportReader
 from node.alerts.rule_engine import service_of
+from node.alerts.summaries.explanation import Explanation
+from node.alerts.summaries.summarizer import note_of
 from node.api.caller import Caller
 from node.api.query_param_types import AlertCausesQuery
 from orca.errors import ForbiddenError
-from orca.model.alert import AlertCausesReply, AlertState, AlertView, DiagnosisReply
-from orca.model.ids import ProjectName, ServiceId, split_service_id
+from orca.model.alert import AlertCausesReply, AlertProse, AlertState, DiagnosisReply
+from orca.model.ids import ServiceId, split_service_id
 from orca.model.incident_report import IncidentReport
 
 MODEL_WAIT_S: Final = 25.0
@@ -26,35 +26,41 @@ PROSE_WAIT_S: Final = 300.0
 
 @dataclass(frozen=True)
 class AlertDetails:
-    """Reads for the API and for follow-up notifications."""
+    """Reads for the API."""
 
     queries: AlertQueries
     reports: ReportReader
 
     async def causes(self, caller: Caller, query: AlertCausesQuery) -> AlertCausesReply:
         """Return the alert with its log output. Raises NotFoundError and ForbiddenError."""
-        wait_s = PROSE_WAIT_S if query.prose else MODEL_WAIT_S if query.model else 0.0
-        deadline = trio.current_time() + wait_s
-        while True:
-            # The finding may change while the model writes, and then needs another summary.
-            reply = await self._read(caller, query.alert)
-            alert = reply.alert
-            if alert.state is AlertState.FIRING or query.prose:
-                (alert,) = await self.queries.with_summaries(caller, [alert])
-            if alert.summary is None or not alert.summary.is_pending or trio.current_time() >= deadline:
-                return msgspec.structs.replace(reply, alert=alert)
-            with trio.move_on_at(deadline):
-                await self.queries.summarizer.wait_for(alert)
+        reply = await self._read(caller, query.alert)
+        alert = reply.alert
+        summarizer = self.queries.summarizer
+        if alert.state is AlertState.FIRING:
+            (alert,) = await self.queries.with_summaries(caller, [alert])
+
+        with trio.move_on_after(PROSE_WAIT_S if query.prose else MODEL_WAIT_S):
+            if (query.prose or query.model) and alert.summary is not None and alert.summary.is_pending:
+                await summarizer.wait_for(note_of(alert))
+            if query.prose and summarizer.writer is not None and summarizer.writer.is_external:
+                alert = msgspec.structs.replace(alert, explanation=await self._explain(caller, reply))
+        return msgspec.structs.replace(reply, alert=summarizer.with_summary(alert))
+
+    async def _explain(self, caller: Caller, reply: AlertCausesReply) -> AlertProse | None:
+        report = await self.reports.read(caller, reply)
+        if not report.is_fully_redacted:
+            note = "this node cannot remove the project's secrets, so it sent nothing to the endpoint"
+            return AlertProse(model=self.queries.summarizer.model, note=note)
+        return await self.queries.summarizer.wait_for(Explanation.of(report))
+
+    async def summary(self, caller: Caller, name: str) -> AlertProse | None:
+        """Wait for the model's summary of an alert. Raises NotFoundError and ForbiddenError."""
+        alert = (await self._read(caller, name)).alert
+        return await self.queries.summarizer.wait_for(note_of(alert))
 
     async def report(self, caller: Caller, name: str) -> IncidentReport:
         """Return the alert's incident report. Raises NotFoundError and ForbiddenError."""
         return await self.reports.read(caller, await self._read(caller, name))
-
-    async def incident(self, name: str, projects: Collection[ProjectName]) -> tuple[AlertView, IncidentReport]:
-        """Implements `summarizer.ReadIncident`."""
-        viewer = msgspec.structs.replace(INTERNAL_VIEWER, projects=tuple(projects))
-        reply = await self._read(viewer, name)
-        return reply.alert, await self.reports.read(viewer, reply)
 
     async def _read(self, caller: Caller, name: str) -> AlertCausesReply:
         service = service_of(name)

@@ -5,14 +5,11 @@ from dataclasses import dataclass
 
 import msgspec
 
-from consensus.state.records import ChannelRecord
-from node.alerts.alert_details import AlertDetails
-from node.alerts.diagnosis.collector import INTERNAL_VIEWER
 from node.alerts.diagnosis.driver import Situation
 from node.alerts.notifications.channel_management import ChannelService
 from node.alerts.notifications.sender import send_message
 from node.alerts.notifications.templates import Message
-from node.api.query_param_types import AlertCausesQuery
+from node.alerts.on_demand_evaluation import AlertQueries
 from node.cluster.membership import Membership
 from node.cluster.replication.quorum_api_operations import Quorum
 from node.cluster.secrets import SecretValues
@@ -22,7 +19,7 @@ from node.core.redaction import without_secrets
 from node.core.state_freshness import StateReader
 from node.monitoring.event_feed import EventFeed
 from orca.errors import OrcaError
-from orca.model.alert import AlertView
+from orca.model.alert import AlertView, Overview
 from orca.model.event import EventKind, NodeEvent, Severity
 from orca.model.ids import ProjectName, SecretId, ServiceName, service_id, split_service_id
 from orca.model.member_view import MemberView
@@ -38,7 +35,7 @@ class NodeAdapter:
     quorum: Quorum
     reader: StateReader
     channels: ChannelService
-    details: AlertDetails
+    queries: AlertQueries
     secrets: SecretValues
     recorder: Record
     has_leader: Callable[[], bool]
@@ -89,15 +86,11 @@ class NodeAdapter:
     ) -> tuple[AlertView, ...]:
         """Return one diagnosed alert per incident, without waiting for a model."""
         situation = Situation(alerts, events, self.reader.observation().at_ms, () if project is None else (project,))
-        return self._sendable(await self.details.queries.diagnoser.diagnose(situation))
+        return self._sendable(await self.queries.diagnoser.diagnose(situation))
 
-    async def examine(self, alert: str, channel: ChannelRecord) -> AlertView | None:
-        """Return the alert once the model has written its summary, or None if no summaries are sent."""
-        if not (self.sends_summaries and self.details.queries.summarizer.model):
-            return None
-        viewer = msgspec.structs.replace(INTERNAL_VIEWER, projects=(channel.project,) if channel.project else ())
-        reply = await self.details.causes(viewer, AlertCausesQuery(alert=alert, prose=True))
-        return self._sendable([reply.alert])[0]
+    def overview(self, alerts: Sequence[AlertView]) -> Overview | None:
+        """Summarize `alerts` without waiting for the model. Return None if no summaries are sent."""
+        return self.queries.overview(alerts) if self.sends_summaries else None
 
     def _sendable(self, alerts: Sequence[AlertView]) -> tuple[AlertView, ...]:
         """Redact log text again with all secrets of its projects, since it leaves the cluster."""
@@ -121,11 +114,10 @@ def _redacted(alert: AlertView, secrets: tuple[str, ...] | None) -> AlertView:
     replace = msgspec.structs.replace
     if secrets is None or alert.summary is None:
         impact = None if alert.impact is not None and alert.impact.failing_paths else alert.impact
-        return replace(alert, output=(), evidence=(), summary=None, prose=None, impact=impact)
+        return replace(alert, output=(), evidence=(), summary=None, impact=impact)
     return replace(
         alert,
         output=tuple(without_secrets(one, secrets) for one in alert.output),
         evidence=tuple(replace(one, text=without_secrets(one.text, secrets)) for one in alert.evidence),
         summary=replace(alert.summary, text=without_secrets(alert.summary.text, secrets)),
-        prose=alert.prose and replace(alert.prose, text=without_secrets(alert.prose.text, secrets), sentences=()),
     )

@@ -18,7 +18,8 @@ from node.alerts.operator_actions import AlertService
 from node.alerts.remedies import remedies_of, services_to_fix, why_no_remedy
 from node.alerts.rule_engine import evaluate, service_of
 from node.alerts.service_interfaces import ServiceReads
-from node.alerts.summaries.summarizer import Summarizer
+from node.alerts.summaries.alert_facts import overview_of
+from node.alerts.summaries.summarizer import Summarizer, note_of
 from node.api.caller import Caller
 from node.api.query_param_types import EVENTS_LIMIT_MAX, EventsQuery
 from node.cluster.membership import Membership
@@ -30,6 +31,7 @@ from orca.model.alert import (
     AlertsReply,
     AlertState,
     AlertView,
+    Overview,
 )
 from orca.model.core_api_view import EventsReply
 from orca.model.event import EventKind, NodeEvent
@@ -39,6 +41,7 @@ from orca.model.spec import ServiceSpec
 
 KEPT_READ_S: Final = 2.0
 EARLIER_PAGES_MAX: Final = 4
+SUMMARIES_MAX: Final = 10
 
 
 @dataclass(frozen=True)
@@ -123,11 +126,16 @@ class AlertQueries:
 
     async def with_summaries(self, caller: Caller, alerts: Sequence[AlertView]) -> tuple[AlertView, ...]:
         """Add the model's summaries. Those that no node has written yet are queued, and marked as pending."""
-        if any(map(self.summarizer.needs_summary, alerts)):
+        notes = [note_of(alert) for alert in alerts[:SUMMARIES_MAX] if alert.summary and alert.prose is None]
+        if any(map(self.summarizer.is_missing, notes)):
             self.summarizer.adopt(await self._kept_by_peers(caller))
-        for alert in alerts:
-            self.summarizer.request(alert, caller.visible_projects)
+        for note in reversed(notes):  # the last request is served first
+            self.summarizer.request(note)
         return tuple(map(self.summarizer.with_summary, alerts))
+
+    def overview(self, alerts: Sequence[AlertView]) -> Overview:
+        """Summarize those of `alerts` that fire. This never waits for the model."""
+        return self.summarizer.worded(overview_of([alert for alert in alerts if alert.state is AlertState.FIRING]))
 
     def kept_here(self, caller: Caller) -> tuple[AlertView, ...]:
         """Return the diagnoses that this node has kept, with the summaries that it has."""
@@ -171,8 +179,14 @@ class AlertQueries:
                 reply = self.services.service(target)
                 completed = self._rollback_targets(caller, reply.spec, page.events)
                 found += remedies_of(alert, reply.service, reply.spec, completed)
-        reason = "" if found else why_no_remedy(alert)
-        return RemediesReply(observation=page.observation, alert=named, remedies=found, reason=reason)
+        advised = tuple(remedy for remedy in found if not remedy.is_guess)
+        return RemediesReply(
+            observation=page.observation,
+            alert=named,
+            remedies=advised,
+            reason="" if advised else why_no_remedy(alert),
+            to_try=tuple(remedy for remedy in found if remedy.is_guess),
+        )
 
     def _rollback_targets(self, caller: Caller, spec: ServiceSpec, events: Sequence[NodeEvent]) -> list[SpecRevision]:
         """Return the retained revisions that were fully rolled out, and to which the service can safely return."""

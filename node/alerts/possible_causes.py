@@ -11,7 +11,6 @@ import msgspec
 
 from node.alerts.finding_type import Finding
 from node.monitoring.alert_rules import SPECS
-from node.monitoring.alert_rules.services import STALL_STREAK
 from orca.commit_outcome import Obstacle
 from orca.model.alert import AlertRule, CauseKind, PossibleCause
 from orca.model.failure_hints import split_hint
@@ -118,8 +117,11 @@ def possible_causes(finding: Finding) -> tuple[PossibleCause, ...]:
     return tuple(unlike.values())[:CAUSES_MAX]
 
 
-def _cause(cause: str, because: str, command: str, kind: CauseKind = CauseKind.OTHER) -> PossibleCause:
-    return PossibleCause(cause=cause, because=because, command=command, kind=kind)
+def observed(
+    cause: str, because: str, command: str, kind: CauseKind = CauseKind.OTHER, *, advice: str = ""
+) -> PossibleCause:
+    """Return a cause that Orca has seen or measured itself. Words in a program's log are never enough for that."""
+    return PossibleCause(cause=cause, because=because, command=command, kind=kind, is_observed=True, advice=advice)
 
 
 def _marker_causes(finding: Finding) -> list[PossibleCause]:
@@ -130,20 +132,17 @@ def _marker_causes(finding: Finding) -> list[PossibleCause]:
             return start_error_causes(finding.name, finding.reason)
         case AlertRule.WEBHOOK_FAILED:
             named = (obstacle.value for obstacle in Obstacle if obstacle.value in finding.reason)
-            return [_cause(text, "its last attempt said so", "orca webhook ls") for text in named][:1]
+            return [observed(text, "its last attempt said so", "orca webhook ls") for text in named][:1]
         case AlertRule.OUT_OF_MEMORY | AlertRule.MEMORY_PRESSURE:
             return [msgspec.structs.replace(one, kind=_K.OUT_OF_MEMORY) for one in _common_causes(finding)]
-        case AlertRule.SLOW_ANSWERS if STALL_STREAK in finding.figures:
-            text = "it hangs, or waits for a lock or a dependency"
-            return [_cause(text, "its requests get no response", f"orca logs {finding.name} --tail 50")]
         case AlertRule.DISK_PRESSURE if "inode_free_share" in finding.figures:
             text = "many small files have used up its inodes"
-            return [_cause(text, "few inodes are free", "orca doctor", _K.DISK_FULL)]
+            return [observed(text, "few inodes are free", "orca doctor", _K.DISK_FULL)]
         case AlertRule.DISK_PRESSURE if (
             largest := finding.largest_volume
         ) and largest.size_bytes >= LARGE_VOLUME_BYTES:
             text = f"volume {largest.name} takes {format_bytes(largest.size_bytes)}, the most of any on that node"
-            return [_cause(text, "little space is free", "orca volume ls", _K.DISK_FULL)]
+            return [observed(text, "little space is free", "orca volume ls", _K.DISK_FULL)]
         case _:
             return []
 
@@ -163,7 +162,9 @@ def exit_code_causes(name: str, counts: Mapping[int, int]) -> list[PossibleCause
     found = []
     for code in sorted(counts, key=lambda one: -counts[one]):
         kind, cause, command = _EXIT_CODES.get(code, _OTHER_EXIT)
-        found.append(PossibleCause(cause=cause, because=f"exit code {code}", command=command.format(name), kind=kind))
+        because, command = f"exit code {code}", command.format(name)
+        # Any other code means what the program wants it to.
+        found.append(PossibleCause(cause=cause, because=because, command=command, kind=kind, is_observed=code == 0))
     return found
 
 

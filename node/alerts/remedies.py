@@ -4,13 +4,15 @@ A *safe* remedy is a reversible change that a user could make. It goes through t
 working replica before its replacement is healthy:
 
 - Start a stopped dependency.
-- Roll back to the last completed revision before the change that the summary names, which may be another service's, if
+- Roll back to the last completed revision before the change that is most suspect, which may be another service's, if
   that leaves the service its data and the protection of it.
 - Double the memory limit, if replicas reach it.
 - Add 50% more replicas, if they reach their CPU limit or fill their request queue.
 - Replace the replicas, if they hang or are stuck, have used up their files or processes, or have stopped working.
 
-A remedy needs an operator unless the evidence confirms it, and it changes the service that both fails and is at fault.
+A remedy is *advised* if it follows from what Orca observed. Any other is a guess, which an operator has to choose by
+name. A remedy may be applied unattended only if the evidence confirms it, and it changes the service that both fails
+and is at fault.
 """
 
 from collections.abc import Collection
@@ -21,10 +23,8 @@ from msgspec.structs import replace
 from node.monitoring.alert_rules import RULES
 from orca.model.alert import AlertRule, AlertState, AlertView, CauseKind, EvidenceKind
 from orca.model.core_api_view import ServiceView
-from orca.model.event import Severity
 from orca.model.ids import ServiceId, SpecRevision, display_name
 from orca.model.incident_evidence import ChangeSupport
-from orca.model.references.mentions import outside_hosts
 from orca.model.remedy import CauseFix, Remedy, RemedyAction
 from orca.model.rollout_settings import DeployStrategy
 from orca.model.spec import ServiceSpec
@@ -35,22 +35,18 @@ REPLICAS_MAX: Final = 100
 _RULES: Final = {action: {spec.rule for spec in RULES if action in spec.remedies} for action in RemedyAction}
 _RESTARTING_RULES: Final = frozenset({AlertRule.CRASH_LOOP, AlertRule.OUT_OF_MEMORY, AlertRule.START_FAILED})
 _LEAKS: Final = frozenset({CauseKind.OPEN_FILES_LIMIT, CauseKind.PROCESS_LIMIT})
+_MAY_BE_STUCK: Final = _LEAKS | {CauseKind.OTHER, CauseKind.APPLICATION_ERROR, CauseKind.DEPENDENCY_UNREACHABLE}
 _OUTSIDE_REPLICAS: Final = {
-    CauseKind.AUTHENTICATION: "A restart does not help, because new replicas would send the same credentials.",
-    CauseKind.CORRUPT_DATA: "A restart does not help, because new replicas would read the same data.",
     CauseKind.DISK_FULL: "A restart frees no space, and only you know which files can go.",
-    CauseKind.LOCKED: "More replicas do not help, because they would wait for the same lock.",
     CauseKind.REPLICATION: "Its replicas work, and new ones would wait for the same standbys.",
 }
-"""The causes that outlast any replica, each with the reason why it has no remedy."""
+"""The observed causes that outlast any replica, each with the reason why it has no remedy."""
 
 
 def services_to_fix(alert: AlertView) -> list[ServiceId]:
     """Return the services that may have a remedy for `alert`, the most promising first."""
-    fix = _fix(alert)
-    advised = None if fix is None else fix.service
-    # A change that is suspect only for its time comes after the remedies of what fails.
-    services = (advised if alert.blamed_change else None, alert.root_service, alert.service, advised)
+    fixed = [cause.fix.service for cause in alert.causes if cause.fix is not None]
+    services = (*fixed, alert.root_service, alert.service)
     return [service for service in dict.fromkeys(services) if service is not None]
 
 
@@ -86,17 +82,17 @@ def why_no_remedy(alert: AlertView) -> str:
     if alert.state is not AlertState.FIRING or alert.is_recovering:
         return "The cause has ended."
 
-    fix = _fix(alert)
+    fix = _fix(alert) if alert.observed_cause or alert.blamed_change else None
     if fix is not None and fix.is_of_project:
         return f"Its services were released together, so undo the whole release with `{fix.command}`."
     if fix is not None:
         reason = "Orca cannot tell whether the next step is safe, so it is left to you."
     elif alert.root_node or alert.service is None:
         reason = "No change to a service can fix this."
+    elif alert.observed_cause is not None and _kind(alert) in _OUTSIDE_REPLICAS:
+        reason = _OUTSIDE_REPLICAS[_kind(alert)]
     else:
-        reason = _OUTSIDE_REPLICAS.get(
-            _kind(alert), "Nothing shows that an action of Orca alone would remove the cause."
-        )
+        reason = "Nothing shows that an action of Orca alone would remove the cause."
     return f"{reason} {alert.next_step}".rstrip()
 
 
@@ -131,8 +127,9 @@ def _bring_back(alert: AlertView, service: ServiceView) -> Remedy | None:
 
 def _rollback(alert: AlertView, service: ServiceView, completed: Collection[SpecRevision]) -> Remedy | None:
     """The diagnosis knows what a rollback would not undo, such as a secret that was changed separately."""
-    fix = _fix(alert)
-    if fix is None or fix.action is not RemedyAction.ROLLBACK or fix.service != service.id or fix.is_of_project:
+    fixes = (cause.fix for cause in alert.causes if cause.fix is not None)
+    fix = next((fix for fix in fixes if fix.action is RemedyAction.ROLLBACK), None)
+    if fix is None or fix.service != service.id or fix.is_of_project:
         return None
     latest = fix.revision or service.revision - 1
     before = max((revision for revision in completed if revision <= latest), default=None)
@@ -140,7 +137,7 @@ def _rollback(alert: AlertView, service: ServiceView, completed: Collection[Spec
         return None
 
     change = alert.changes[0]
-    because = f"the alert started after {change.text}"
+    because = f"{change.text}, and {change.reason}"
     if not change.is_blamed:
         because = f"the alert started after revision {change.revision}, but only the time points to it"
     if change.shared and change.service not in {alert.service, *alert.affected}:
@@ -157,6 +154,7 @@ def _rollback(alert: AlertView, service: ServiceView, completed: Collection[Spec
         because=because,
         revision=before,
         needs_operator=not is_certain or alert.rule not in _RULES[RemedyAction.ROLLBACK],
+        is_guess=not change.is_blamed,
     )
 
 
@@ -200,43 +198,25 @@ def _restart(alert: AlertView, service: ServiceView, spec: ServiceSpec, *, is_at
     text = f"replace all replicas of {display_name(service.id)}"
     because = "their work has stopped, and they do not resume it on their own"
     offer = Remedy(action=RemedyAction.RESTART, service=service.id, text=text, because=because, needs_operator=True)
+    guess = replace(offer, because="this helps only if they hang or hold on to something broken", is_guess=True)
     if _fix(alert) == CauseFix(action=RemedyAction.RESTART, service=service.id):
-        return offer
-    if service.id != alert.service or service.is_job:
-        return None
-    if is_at_fault and _may_be_stuck(alert, spec):
-        because = "every request fails; this helps only if they hold on to something broken, such as a connection"
-        return replace(offer, because=because)
+        return offer if alert.observed_cause else guess
+
+    blamed = alert.blamed_change
+    if service.id != alert.service or service.is_job or (blamed is not None and blamed.service == service.id):
+        return None  # new replicas would have the same fault
     if not _has_rule(alert, _RULES[RemedyAction.RESTART]) or alert.rule in _RESTARTING_RULES:
         return None
 
-    if is_at_fault and _kind(alert) in _LEAKS:
+    # A thread that has ended stays dead, even after the cause of its error has gone.
+    if _has_rule(alert, {AlertRule.WORK_STALLED}) or (alert.rule is AlertRule.SERVER_EXITED and alert.observed_cause):
+        return offer
+    if is_at_fault and _kind(alert) in _LEAKS and alert.observed_cause:
         because = "new replicas start below the limit that these have reached; if they leak, they will reach it again"
         return replace(offer, because=because, needs_operator=False)
-    blamed = alert.blamed_change
-    if blamed is not None and blamed.service == service.id:
-        return None  # new replicas would have the same fault
-    if is_at_fault and _may_hang(alert):
-        is_certain = alert.rule is AlertRule.UNHEALTHY and _is_unexplained(alert)
-        return replace(offer, because="they are running but not responding correctly", needs_operator=not is_certain)
+    if is_at_fault and alert.rule is AlertRule.UNHEALTHY and _is_unexplained(alert):
+        return replace(offer, because="they are running but not responding correctly", needs_operator=False)
 
-    # A thread that has ended stays dead, even after the cause of its error has gone.
-    is_shut_down = alert.rule is AlertRule.SERVER_EXITED and _kind(alert) is CauseKind.OTHER
-    return offer if is_shut_down or _has_rule(alert, {AlertRule.WORK_STALLED}) else None
-
-
-def _may_be_stuck(alert: AlertView, spec: ServiceSpec) -> bool:
-    """Return whether every request fails, although no change, dependency or outside server is suspect."""
-    if alert.rule is not AlertRule.ERROR_SURGE or alert.impact is None or alert.impact.failed_share != 1:
-        return False
     # A restart empties a tmpfs, and would find the same data in a volume.
-    if _fix(alert) is not None or alert.blamed_change is not None or spec.mounts or outside_hosts(spec, ()):
-        return False
-    return _kind(alert) in {CauseKind.OTHER, CauseKind.APPLICATION_ERROR, CauseKind.DEPENDENCY_UNREACHABLE}
-
-
-def _may_hang(alert: AlertView) -> bool:
-    """Return whether health checks fail or requests get no response, and nothing outside the program explains it."""
-    if alert.rule is AlertRule.UNHEALTHY:
-        return _kind(alert) in {CauseKind.OTHER, CauseKind.APPLICATION_ERROR}
-    return _has_rule(alert, {AlertRule.SLOW_ANSWERS}) and alert.severity is Severity.ERROR and _is_unexplained(alert)
+    may_help = _kind(alert) in _MAY_BE_STUCK and not (spec.mounts and alert.rule is AlertRule.ERROR_SURGE)
+    return guess if is_at_fault and may_help else None

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from node.alerts.finding_type import Finding
 from node.alerts.possible_causes import possible_causes
-from node.alerts.previous_occurrence import CHANGES, RUNS_MAX, Occurrence, change_before_end, with_similar
+from node.alerts.previous_occurrence import CHANGES, RUNS_MAX, Occurrence, change_before_end
 from node.alerts.scheduled_runs import ends_failure, schedule_of
 from node.alerts.templates import facts_of
 from node.core.event_identity import event_subject, failure_reason, is_out_of_memory
@@ -325,7 +325,7 @@ def evaluate_with_deadline(
     ranks = {Severity.ERROR: 0, Severity.WARNING: 1, Severity.INFO: 2}
     views.sort(key=lambda one: (one.state is AlertState.RESOLVED, ranks[one.severity], -one.since_ms, one.id))
     wakes = (case.wakes_at_ms for case in book.cases.values())
-    return with_similar(views), min((one for one in wakes if one is not None), default=None)
+    return tuple(views), min((one for one in wakes if one is not None), default=None)
 
 
 def _inhibitor(case: _Case, shown: Mapping[str, _Case], ids: Mapping[str, NodeId]) -> str | None:

@@ -22,13 +22,14 @@ from node.alerts.endpoints.reports import ReportEndpoints
 from node.alerts.event_retention import RetainedEvents
 from node.alerts.local_model.driver import LocalModel
 from node.alerts.notifications.channel_management import ChannelService
+from node.alerts.notifications.daily_summaries import DailySummaries
 from node.alerts.notifications.driver import Notifier
 from node.alerts.notifier_data_access import NodeAdapter
 from node.alerts.on_demand_evaluation import AlertQueries
 from node.alerts.operator_actions import AlertService
 from node.alerts.report.reader import ReportReader
 from node.alerts.service_interfaces import ServiceChanges, ServiceReads
-from node.alerts.summaries.driver import EndpointWriter
+from node.alerts.summaries.endpoint_writer import EndpointWriter
 from node.alerts.summaries.local_writer import LocalWriter
 from node.alerts.summaries.summarizer import Summarizer, Writer
 from node.api.routing import routes_of
@@ -41,6 +42,7 @@ from node.monitoring.setup import Monitoring
 from node.network.tunnel.controller import Tunnels
 from node.workloads.setup import Workloads
 from orca.config import AiSection
+from orca.model.alert import AlertState
 
 
 def alerts_feature(  # noqa: PLR0913 - injected dependencies
@@ -74,18 +76,19 @@ def alerts_feature(  # noqa: PLR0913 - injected dependencies
     reports = ReportReader(services, replicas, series, secrets.values.readable_by, secrets.credentials.mask_text)
     details = AlertDetails(queries, reports)
     new_feed = partial(EventFeed, monitoring.events, RetainedEvents)
+    daily = DailySummaries(cluster.replica, clock, routes.get_as)
     adapter = NodeAdapter(
         new_feed,
         membership,
         cluster.quorum,
         reader,
         channels,
-        details,
+        queries,
         secrets.values,
         context.record,
         has_leader=lambda: cluster.replica.leader is not None,
         sends_summaries=config.prose.notify,
-        announcements=announcements,
+        announcements=lambda: (*announcements(), *daily.written.values()),
     )
     notifier = Notifier(
         identity.node, clock, context.rng(), cluster.replica, admin, adapter, changed=cluster.changes.decided
@@ -106,7 +109,8 @@ def alerts_feature(  # noqa: PLR0913 - injected dependencies
             "notifications": notifier.run,
             "automatic remediation": remediation.run,
             "language model": model.run,
-            "alert summaries": partial(summarizer.run, details.incident),
+            "alert summaries": summarizer.run,
+            "daily summaries": daily.run,
             "alert snapshot": snapshot.run,
             "diagnosis history": partial(diagnoser.history.persist, context.data_path / FILE_NAME),
             "alert evaluation": partial(_evaluate_in_background, context, cluster, state, queries),
@@ -127,7 +131,9 @@ async def _evaluate_in_background(
         """Keep the diagnoses. Many nodes may see one failure, but at most two of them start their models."""
         alerts = (await queries.alerts(INTERNAL_VIEWER)).alerts
         own = [alert for alert in alerts if cluster.replica.is_leader or alert.nodes[:1] == (node,)]
-        await queries.with_summaries(INTERNAL_VIEWER, own)
+        await queries.with_summaries(INTERNAL_VIEWER, [alert for alert in own if alert.state is AlertState.FIRING])
+        if cluster.replica.is_leader:
+            queries.overview(alerts)
 
     await evaluate_after_failures(context.events, is_voter, evaluate)
 

@@ -1,5 +1,7 @@
 """Alert text: templates filled only with the counts and names of a finding. No I/O."""
 
+from collections.abc import Sequence
+
 from node.alerts.finding_type import Finding
 from node.monitoring.alert_rules import SPECS
 from orca.model.units import format_duration
@@ -30,3 +32,14 @@ def _headline(finding: Finding) -> str:
 
 def _times(count: int) -> str:
     return "once" if count == 1 else f"{count} times"
+
+
+def listed(names: Sequence[str], at_most: int = 3) -> str:
+    """Return `a, b and c`, counting the names beyond `at_most`."""
+    shown = [*names[:at_most], *([f"{len(names) - at_most} more"] if len(names) > at_most else [])]
+    return " and ".join(filter(None, (", ".join(shown[:-1]), shown[-1])))
+
+
+def without_marks(text: str) -> str:
+    """Return `text` without the marks that delimit quotes and commands in a headline."""
+    return text.translate(str.maketrans("`“”", '\'""'))

@@ -192,13 +192,16 @@ class AlertCausesQuery(_Params, frozen=True):
 
     alert: Annotated[str, Meta(min_length=1, max_length=300, description="Alert ID")]
     model: Annotated[bool, Meta(description="Wait up to 25 s for a model's summary")] = False
-    prose: Annotated[bool, Meta(description="Wait until a model has written its summary, if there is one")] = False
+    prose: Annotated[bool, Meta(description="Wait for the summary, and for an endpoint's guess at the cause")] = False
 
 
 class AlertReportQuery(_Params, frozen=True):
     """Parameters of `GET /v1/alerts/report` and `GET /v1/alerts/account`."""
 
     alert: Annotated[str, Meta(min_length=1, max_length=300, description="Alert ID")]
+
+
+_UtcOffset = Annotated[int, Meta(ge=-86_400, le=86_400, description="Seconds by which the caller is ahead of UTC")]
 
 
 class AskQuery(_Params, frozen=True):
@@ -209,9 +212,7 @@ class AskQuery(_Params, frozen=True):
         tuple[Annotated[str, Meta(max_length=500)], ...],
         Meta(max_length=8, description="Earlier questions of the conversation, oldest first; repeatable"),
     ] = ()
-    utc_offset_s: Annotated[
-        int, Meta(ge=-86_400, le=86_400, description="Seconds by which the asker's clock is ahead of UTC")
-    ] = 0
+    utc_offset_s: _UtcOffset = 0
 
 
 class AlertDigestQuery(_Params, frozen=True):
@@ -219,6 +220,8 @@ class AlertDigestQuery(_Params, frozen=True):
 
     since_ms: Annotated[int, Meta(ge=0, description="Start of the period, as Unix time in milliseconds")] | None = None
     until_ms: Annotated[int, Meta(ge=0, description="End of the period; by default now")] | None = None
+    utc_offset_s: _UtcOffset = 0
+    prose: Annotated[bool, Meta(description="Wait until a model has worded the overview, if there is one")] = False
 
 
 class AuditQuery(ReadQuery, frozen=True):

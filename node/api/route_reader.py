@@ -1,12 +1,14 @@
 """Let a handler read other routes with its caller's permissions."""
 
-from collections.abc import Iterable
+from collections.abc import AsyncIterator, Iterable
 from typing import Any
 
 import msgspec
 
+from node.api.caller import Caller
 from node.api.permissions import authorize
-from node.api.routing import Call, NoBody, Route
+from node.api.routing import Call, NoBody, NoQuery, Route
+from orca.http import Request
 
 
 class RouteReader:
@@ -25,3 +27,12 @@ class RouteReader:
         query = msgspec.convert(parameters, route.query)
         authorize(call.caller, route.permission, {}, query)
         return await route.handler(Call(call.request, call.caller, {}, query, NoBody(), far=call.far))
+
+    async def get_as(self, caller: Caller, path: str, **parameters: object) -> Any:
+        """Like `get`, for a task of the node itself."""
+        request = Request("GET", path, (), "local", _no_body())
+        return await self.get(Call(request, caller, {}, NoQuery(), NoBody()), path, **parameters)
+
+
+async def _no_body() -> AsyncIterator[bytes]:
+    yield b""

@@ -68,7 +68,7 @@ def with_alerts(
 
 
 def _marked(service: ServiceView, alert: AlertView, rank: int, projects: Collection[ProjectName]) -> ServiceView:
-    name, text = alert.id, alert.headline_with_impact
+    name, text = alert.id, alert.headline
     if projects and not (alert.service and alert.is_within(projects)):
         where = f"on node {alert.root_node}" if alert.root_node else "that involves another project"
         name, text = _own_id(alert, service.id), f"It is part of an incident {where}."

@@ -7,13 +7,13 @@ one library for each of a few instruction sets, and `engine_loader.py` chooses a
 import json
 import os
 import shlex
-import subprocess
 import tarfile
 import tempfile
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from orca.bundle.archive import Archive
+from orca.bundle.build_tools import run_tool, scratch_directory
 from orca.bundle.lock import GLIBC_MINOR, SITE_PACKAGES, Pins
 from orca.bundle.wheels import run_pip
 from orca.errors import NotAvailableError
@@ -65,13 +65,13 @@ _COMPILER_BYTES: Final = 1 << 30
 
 def add_engine(platform: str, source_pins: Pins, compiler_pins: Pins, archive: Archive) -> None:
     """Compile the engine for `platform`, and add it. Raises NotAvailableError."""
-    with tempfile.TemporaryDirectory(prefix="orca-engine-") as scratch:
-        tools = Path(scratch, "tools")
+    with scratch_directory("orca-engine-") as scratch:
+        tools = scratch / "tools"
         run_pip(compiler_pins, "install", "--no-compile", "--only-binary=:all:", f"--target={tools}")
-        source = _fetch_source(source_pins, tools, Path(scratch))
+        source = _fetch_source(source_pins, tools, scratch)
         (source / "CMakeLists.txt").write_text(_PROJECT)
 
-        cmake, build = tools / "cmake/data/bin/cmake", Path(scratch, "build")
+        cmake, build = tools / "cmake/data/bin/cmake", scratch / "build"
         options = _cmake_options(platform, tools)
         for variant in _VARIANTS[platform]:
             _run(tools, cmake, "-S", source, "-B", build, *options, f"-DENGINE_CPU={variant.cpu}")
@@ -138,12 +138,9 @@ def _run(tools: Path, *command: str | Path) -> None:
     # The user's CFLAGS and the like would make the result differ from the tested one.
     cache = str(tools / "cache")
     environ = {"PATH": os.environ.get("PATH", os.defpath), "ZIG_GLOBAL_CACHE_DIR": cache, "ZIG_LOCAL_CACHE_DIR": cache}
-    niced = ("nice", *command)
-    done = subprocess.run(  # noqa: S603 - no shell
-        niced, env=environ, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, errors="replace", check=False
-    )
+    done = run_tool(("nice", *command), environ)
     if done.returncode:
-        lines = done.stdout.strip().splitlines() or [f"exit code {done.returncode}"]
+        lines = (done.stdout + done.stderr).strip().splitlines() or [f"exit code {done.returncode}"]
         errors = [line for line in lines if "error" in line.lower()] or lines[-1:]
         raise NotAvailableError(
             f"cannot compile llama.cpp: {errors[0].strip()[:300]}",

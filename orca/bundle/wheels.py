@@ -2,14 +2,13 @@
 
 import os
 import re
-import subprocess
 import sys
 import tempfile
 from collections.abc import Mapping
-from pathlib import Path
 from typing import Final
 
 from orca.bundle.archive import Archive
+from orca.bundle.build_tools import run_tool, scratch_directory
 from orca.bundle.lock import GLIBC_MINOR, SITE_PACKAGES, Pins, python_of
 from orca.errors import NotAvailableError
 
@@ -24,8 +23,7 @@ _UNUSED: Final = re.compile(
 
 def add_wheels(platform: str, pins: Pins, archive: Archive) -> None:
     """Add the packages in `pins`, as they are installed on `platform`. Raises NotAvailableError."""
-    with tempfile.TemporaryDirectory(prefix="orca-wheels-") as scratch:
-        site = Path(scratch)
+    with scratch_directory("orca-wheels-") as site:
         run_pip(pins, "install", "--no-compile", f"--target={site}", *target_options(platform))
         for path in sorted(site.rglob("*")):
             name = path.relative_to(site).as_posix()
@@ -56,7 +54,7 @@ def run_pip(pins: Pins, *arguments: str, variables: Mapping[str, str] | None = N
         command += ["--no-deps", "--require-hashes", f"--requirement={requirements.name}"]
         # These settings are meant for the user's own installations, and would fail this one.
         environ = {**os.environ, "PIP_USER": "0", "PIP_REQUIRE_VIRTUALENV": "0", **(variables or {})}
-        done = subprocess.run(command, env=environ, capture_output=True, errors="replace", check=False)  # noqa: S603
+        done = run_tool(command, environ)
 
     if done.returncode:
         lines = done.stderr.strip().splitlines() or [f"exit code {done.returncode}"]

@@ -19,6 +19,8 @@ if TYPE_CHECKING:
 ASK_S: Final = 2.0
 ASK_SSH_S: Final = 5.0
 """Includes connecting, perhaps through a jump host."""
+_GREETING_S: Final = 4.0
+"""How long the first prompt may wait for the summary of the firing alerts."""
 _EXCLUDED_COMMANDS: Final = frozenset({"shell", "completion"})
 _CREDENTIAL_VARIABLES: Final = ("ORCA_TOKEN", "ORCA_TOKEN_FILE", "ORCA_CA")
 _HOW: Final = (
@@ -107,6 +109,7 @@ def _shell_address(session: Session) -> str:
 def _interact(session: Session, shell: Shell) -> int:
     from orca.repl.prompt import Prompt
 
+    _show_firing_alerts(session, shell.address)
     prompt = Prompt(shell, complete, history=_history(session))
     with shell.probing():
         while not shell.is_over:
@@ -117,6 +120,20 @@ def _interact(session: Session, shell: Shell) -> int:
             except EOFError:
                 break
     return 0
+
+
+def _show_firing_alerts(session: Session, address: str) -> None:
+    from orca.cli.alerting.digest import show_overview
+    from orca.client import parse_address, plain_reads
+    from orca.errors import OrcaError
+
+    reads = plain_reads(parse_address(address), timeout_s=_GREETING_S, credentials=session.credentials())
+    try:
+        overview = run_without_loop(reads.alerts()).overview
+    except OrcaError:
+        return  # the toolbar says that the alerts are unknown
+    if overview is not None and overview.facts:
+        show_overview(overview, session.console)
 
 
 def _run(words: Sequence[str]) -> int:

@@ -104,7 +104,8 @@ class NodeReads:
     async def alert_causes(self, alert: str, *, by_model: bool = False, has_prose: bool = False) -> AlertCausesReply:
         """Return one alert with its replicas' log output.
 
-        `by_model` waits up to 25 s for a model's summary, and `has_prose` up to five minutes.
+        `by_model` waits up to 25 s for a model's summary, and `has_prose` up to five minutes. That also asks the
+        model of `[ai.summary]` for a cause.
         """
         query: Query = (("alert", alert), ("model", by_model or None), ("prose", has_prose or None))
         return await self._get(target_of("/v1/alerts/causes", query), AlertCausesReply)
@@ -113,9 +114,21 @@ class NodeReads:
         """Return an alert's redacted incident report."""
         return await self._get(target_of("/v1/alerts/report", (("alert", alert),)), IncidentReport)
 
-    async def alert_digest(self, *, since_ms: int | None = None, until_ms: int | None = None) -> AlertDigest:
-        """Summarize a period, or without one the firing alerts."""
-        query: Query = (("since_ms", since_ms), ("until_ms", until_ms))
+    async def alert_digest(
+        self,
+        *,
+        since_ms: int | None = None,
+        until_ms: int | None = None,
+        utc_offset_s: int = 0,
+        has_prose: bool = False,
+    ) -> AlertDigest:
+        """Summarize a period, or without one the firing alerts. `has_prose` waits up to five minutes for a model."""
+        query: Query = (
+            ("since_ms", since_ms),
+            ("until_ms", until_ms),
+            ("utc_offset_s", utc_offset_s or None),
+            ("prose", has_prose or None),
+        )
         return await self._get(target_of("/v1/alerts/summary", query), AlertDigest)
 
     async def alert_rules(self) -> RulesReply:

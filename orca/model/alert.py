@@ -17,7 +17,7 @@ from orca.model.ids import (
     SpecRevision,
     split_service_id,
 )
-from orca.model.incident_evidence import CitedSentence, RecentChange, ReportItem
+from orca.model.incident_evidence import RecentChange
 from orca.model.open_enum import OpenEnum, is_known
 from orca.model.remedy import CauseFix
 from orca.model.units import WallMs
@@ -144,7 +144,8 @@ class CauseKind(OpenEnum):
 class PossibleCause(msgspec.Struct, frozen=True, kw_only=True):
     """A possible cause, its supporting evidence (`because`), and a command to check or fix it.
 
-    `fix` says what the command changes, and is null if it only shows something.
+    It is only a guess unless it `is_observed`. `fix` says what the command changes, and is null if it only shows
+    something. `advice` says what to do if this is the cause.
     """
 
     cause: str
@@ -152,6 +153,8 @@ class PossibleCause(msgspec.Struct, frozen=True, kw_only=True):
     command: str
     kind: CauseKind = CauseKind.OTHER
     fix: CauseFix | None = None
+    is_observed: bool = False
+    advice: str = ""
 
     def fixed_by(self, fix: CauseFix) -> PossibleCause:
         """Return the same cause with the command of `fix`."""
@@ -199,7 +202,7 @@ class SummaryAuthor(enum.Enum):
 
 
 class AlertSummary(msgspec.Struct, frozen=True, kw_only=True):
-    """The rules' finding in two sentences: what broke and its likely cause, then the next step.
+    """The rules' finding: what fails and for whom, what it logs and what changed before, then the next step.
 
     `is_pending` means that a model is still writing the alert's `prose`. `model` and `note` are always empty.
     """
@@ -211,41 +214,26 @@ class AlertSummary(msgspec.Struct, frozen=True, kw_only=True):
     is_pending: bool = False
 
 
-class RankedBy(enum.Enum):
-    """The method that ranked the possible causes."""
-
-    RULES = "rules"
-    WORDS = "words"
-    """Keywords in the workload's logs."""
-    MODEL = "model"
-    """No longer used."""
-
-
-class CauseRanking(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """Ranking method for the possible causes. `note` is always empty."""
-
-    by: RankedBy
-    note: str = ""
-
-
 class AlertProse(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The summary that `model` wrote of an incident: what the error means, and how it can arise. It may be wrong.
-
-    `note` says why there is no `text`. `sentences` has the same text. The other fields are no longer set.
-    """
+    """What `model` wrote: a summary of Orca's facts, or a guess at a cause. `note` says why there is no `text`."""
 
     model: str
     text: str = ""
     note: str = ""
-    sentences: tuple[CitedSentence, ...] = ()
-    is_cause_unknown: bool = False
-    lines: tuple[ReportItem, ...] = ()
-    has_nothing_to_add: bool = False
 
     @property
     def label(self) -> str:
-        """The words that stand before `text` wherever it is shown."""
-        return f"Summary by the model {self.model}, which may be wrong"
+        """The words that stand before a summary wherever it is shown."""
+        return f"Summary by the model {self.model}"
+
+
+class Overview(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """A summary across alerts. `prose` has its `facts` in a model's words, once it is no longer `is_pending`."""
+
+    headline: str
+    facts: tuple[str, ...] = ()
+    prose: AlertProse | None = None
+    is_pending: bool = False
 
 
 class AlertImpact(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -255,7 +243,7 @@ class AlertImpact(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
     `slow_share` is that of the slow ones. Both are rounded as in `text`, and describe the service that suffers most.
     `failing_paths` has the paths that failed most often. Clients chose them, so they are untrusted text.
     `serving_revision` is the old revision that still serves after a deploy failed. `is_down` means that a service has
-    no ready replica.
+    no ready replica, and `is_running_again` that the failing one has been ready for a minute since it last failed.
     """
 
     text: str
@@ -264,6 +252,7 @@ class AlertImpact(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
     is_down: bool = False
     failing_paths: tuple[str, ...] = ()
     serving_revision: SpecRevision | None = None
+    is_running_again: bool = False
 
 
 class AlertDeed(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -305,8 +294,7 @@ class AlertView(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     `facts` are statements derived from events. `quotes` are event messages with control characters and likely secrets
     removed. `causes` are ordered by likelihood. `nodes` are the affected nodes. `stands_for` lists alerts that are
     hidden because this one causes them. `resolved_by` is set after a manual resolution with no new events since. `told`
-    lists the notified channels. `change` is as in `EarlierRun`. `earlier` lists previous occurrences, then the
-    service's other alerts with the same most likely cause.
+    lists the notified channels. `change` is as in `EarlierRun`. `earlier` lists previous occurrences.
 
     A firing alert has a `summary` and `evidence`. The incident started in `root_service` or, if a host, its engine,
     its disk or its network failed, in the node named `root_node`. `affected` are the services that fail because of it,
@@ -315,7 +303,8 @@ class AlertView(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     `changes` are the recent ones in the project, the most suspect first. `failure` is the decisive error or symptom.
     `prose` is a model's summary, once it is written.
 
-    `output` (replica log lines, most relevant first) and `ranking` appear only in `GET /v1/alerts/causes`.
+    `output` (replica log lines, most relevant first) and `explanation` (the guess of the model in `[ai.summary]`)
+    appear only in `GET /v1/alerts/causes`.
     """
 
     id: str
@@ -340,7 +329,6 @@ class AlertView(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     change: str = ""
     earlier: tuple[EarlierRun, ...] = ()
     output: tuple[str, ...] = ()
-    ranking: CauseRanking | None = None
     prose: AlertProse | None = None
     summary: AlertSummary | None = None
     evidence: tuple[Evidence, ...] = ()
@@ -353,6 +341,12 @@ class AlertView(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     next_step: str = ""
     changes: tuple[RecentChange, ...] = ()
     failure: str = ""
+    explanation: AlertProse | None = None
+
+    @property
+    def observed_cause(self) -> PossibleCause | None:
+        """The cause, if Orca has observed it. No other may be stated as one, or be the reason for an action."""
+        return self.causes[0] if self.causes and self.causes[0].is_observed else None
 
     @property
     def blamed_change(self) -> RecentChange | None:
@@ -375,13 +369,10 @@ class AlertView(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def headline(self) -> str:
-        """The rules' finding, or else the first fact."""
-        return self.facts[0] if self.summary is None else self.summary.text
-
-    @property
-    def headline_with_impact(self) -> str:
-        """The headline, followed by the impact if that is known."""
-        return self.headline if self.impact is None else f"{self.headline} {self.impact.text}"
+        """The rules' finding, or else the first fact and the impact."""
+        if self.summary is not None:
+            return self.summary.text
+        return self.facts[0] if self.impact is None else f"{self.facts[0]} {self.impact.text}"
 
 
 class AlertCausesReply(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -407,12 +398,16 @@ class DiagnosisReply(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tr
 
 
 class AlertsReply(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """Firing alerts by impact, then resolved ones. Those resolved before `looked_from_ms` may be missing."""
+    """Firing alerts by impact, then resolved ones. Those resolved before `looked_from_ms` may be missing.
+
+    `overview` summarizes the firing ones.
+    """
 
     observation: Observation
     alerts: tuple[AlertView, ...]
     looked_from_ms: WallMs | None = None
     silent: tuple[NodeSilence, ...] = ()
+    overview: Overview | None = None
 
 
 class RuleView(msgspec.Struct, frozen=True, kw_only=True):

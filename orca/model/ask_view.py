@@ -4,6 +4,7 @@ import enum
 
 import msgspec
 
+from orca.model.alert import Overview
 from orca.model.core_api_view import NodeSilence, Observation
 from orca.model.units import WallMs
 
@@ -41,7 +42,7 @@ class AlertDigest(msgspec.Struct, frozen=True, kw_only=True):
     """A summary of the firing alerts, or of a period.
 
     `broken` has one statement for each incident, the worst first. `first_step` is null if no alert is firing. `gaps`
-    say what the summary may lack.
+    say what the summary may lack. `overview` is the short form of it all. Without `since_ms`, there is no period.
     """
 
     observation: Observation
@@ -50,6 +51,9 @@ class AlertDigest(msgspec.Struct, frozen=True, kw_only=True):
     changed: tuple[Statement, ...] = ()
     first_step: Statement | None = None
     gaps: tuple[str, ...] = ()
+    overview: Overview | None = None
+    since_ms: int | None = None
+    until_ms: int | None = None
 
 
 class AnswerReply(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):

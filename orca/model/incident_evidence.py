@@ -1,4 +1,4 @@
-"""The numbered evidence of an incident report, and the sentences that cite it."""
+"""The numbered evidence of an incident report, and the changes before an alert."""
 
 import msgspec
 
@@ -17,7 +17,10 @@ class ChangeSupport(OpenEnum):
 
 
 class RecentChange(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A field that changed before an alert. `shared` is what its service has in common with the failing one."""
+    """A field that changed before an alert. `shared` is what its service has in common with the failing one.
+
+    `reason` is the evidence against a change that `is_blamed`.
+    """
 
     service: ServiceId
     revision: SpecRevision
@@ -26,6 +29,7 @@ class RecentChange(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
     text: str
     support: ChangeSupport
     shared: str = ""
+    reason: str = ""
 
     @property
     def is_blamed(self) -> bool:
@@ -61,10 +65,3 @@ class ReportItem(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     logged_by: str = ""
     line: str = ""
     support: ChangeSupport | None = None
-
-
-class CitedSentence(msgspec.Struct, frozen=True, kw_only=True):
-    """A sentence that a model wrote, with the evidence that it cites."""
-
-    text: str
-    evidence: tuple[ReportItem, ...]

@@ -32,6 +32,8 @@ class ChannelView(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
     project: ProjectName | None = None
     firing: int = 0
     waiting: int = 0
+    daily_at: str = ""
+    time_zone: str = "UTC"
 
 
 class ChannelsReply(msgspec.Struct, frozen=True, kw_only=True):
@@ -41,10 +43,11 @@ class ChannelsReply(msgspec.Struct, frozen=True, kw_only=True):
     channels: tuple[ChannelView, ...] = ()
 
 
-class ChannelRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+class ChannelRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
     """Creates a channel for alerts of at least `severity`, optionally limited to one project.
 
     Set either `address`, which is stored encrypted and never shown, or `secret`, the name of an existing secret.
+    With `daily_at`, such as `08:00`, it also gets a summary of the last day at that time in `time_zone`.
     """
 
     address: str = ""
@@ -52,6 +55,8 @@ class ChannelRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_f
     severity: Severity = Severity.WARNING
     project: ProjectName | None = None
     request_id: RequestId | None = None
+    daily_at: str = ""
+    time_zone: str = "UTC"
 
 
 class ChannelTestReply(msgspec.Struct, frozen=True, kw_only=True):

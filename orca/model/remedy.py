@@ -48,7 +48,7 @@ class Remedy(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """An action and its parameters. `text` describes it and `because` justifies it.
 
     `service` is the one to change, which may be a dependency or a neighbour of the alert's. With `needs_operator`,
-    automatic remediation never applies it.
+    automatic remediation never applies it. With `is_guess`, nothing that Orca observed shows that it helps.
     """
 
     action: RemedyAction
@@ -59,12 +59,17 @@ class Remedy(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     replicas: int | None = None
     memory_bytes: Bytes | None = None
     needs_operator: bool = False
+    is_guess: bool = False
 
 
 class RemediesReply(msgspec.Struct, frozen=True, kw_only=True):
-    """Remedies for `alert`, most promising first. If there are none, `reason` says why."""
+    """The advised `remedies` for `alert`, most promising first. If there are none, `reason` says why.
+
+    `to_try` are guesses, which an operator has to choose by name.
+    """
 
     observation: Observation
     alert: str
     remedies: tuple[Remedy, ...] = ()
     reason: str = ""
+    to_try: tuple[Remedy, ...] = ()

@@ -143,6 +143,15 @@ def zone_of(name: str) -> ZoneInfo:
         raise ValueError(f"unknown time zone {name!r}") from error
 
 
+def daily_schedule(time_of_day: str, time_zone: str) -> ScheduleSpec:
+    """Return the schedule for a time such as `08:00` on every day. Raises ValueError."""
+    found = re.fullmatch(r"([01]?[0-9]|2[0-3]):([0-5][0-9])", time_of_day)
+    if found is None:
+        raise ValueError(f"invalid time of day {time_of_day[:40]!r}: expected one such as 08:00")
+    zone_of(time_zone)
+    return ScheduleSpec(cron=f"{int(found[2])} {int(found[1])} * * *", time_zone=time_zone)
+
+
 def _instants(cron: Cron, zone: ZoneInfo, day: date, hour: int) -> Iterator[int]:
     """Yield the scheduled times in one local hour, in milliseconds, unsorted and possibly repeated."""
     folds = (0, 1) if len(cron.hours) == 24 else (0,)

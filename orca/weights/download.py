@@ -1,6 +1,7 @@
 """Fetch a model from the hub or import it from a local directory."""
 
 import fcntl
+import fnmatch
 import glob
 import hashlib
 import math
@@ -10,14 +11,17 @@ import shutil
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 import msgspec
 
 from orca.atomic_files import replacing
 from orca.errors import InvalidRequestError, NotAvailableError, NotFoundError
 from orca.model.units import format_bytes
+from orca.weights.chat_template import TEMPLATE, TOKENIZER_CONFIG
+from orca.weights.download_progress import reporting_progress
 from orca.weights.gguf_conversion import CONFIG, TENSORS, TOKENIZER, convert
+from orca.weights.hub import download_file, list_files
 from orca.weights.memory import needed_bytes
 from orca.weights.model_paths import ENDING
 
@@ -25,6 +29,8 @@ _COMMIT: Final = re.compile("[0-9a-f]{40}")
 _PREFERRED: Final = ("q4_k_m", "q4_0", "q8_0")
 _PART: Final = "-of-"
 """Marks the names of split GGUF files."""
+_PUBLISHED_FILES: Final = (CONFIG, TOKENIZER, TOKENIZER_CONFIG, TEMPLATE, TENSORS)
+type _Report = Callable[[str], None]
 type _Test = Callable[[Path], None] | None
 """Raises an OrcaError if the model in a file does not work."""
 
@@ -52,6 +58,7 @@ LARGE: Final = Source(
     digests={
         CONFIG: "c72b1031274ff4626e434d0019e88e95a767460135db9ee492eb80652b786af1",
         TOKENIZER: "7b6a500b662a34eb3f0374db856ba4ad7de4c81040571d78dc0d357238930005",
+        TEMPLATE: "a67c8ce5792ac7cabbdd2c00d55bcea8e5f634408502ac27473e5a02366cab39",
         "model-00001-of-00002.safetensors": "e5eed4113a925264c33e3cdf76cd9f547c06a207ef2270914a7274a2bf685ffd",
         "model-00002-of-00002.safetensors": "6c3ad90646457295723e4da5ee8afac47006e20407b122df5174693dd8d68a43",
     },
@@ -67,6 +74,7 @@ DEFAULT: Final = Source(
     digests={
         CONFIG: "994f50b16abb4ae00880baefe03c10260b5bd608d2bf586f7056ca05a534feea",
         TOKENIZER: "9ca9acddb6525a194ec8ac7a87f24fbba7232a9a15ffa1af0c1224fcd888e47c",
+        TOKENIZER_CONFIG: "4ec77d44f62efeb38d7e044a1db318f6a939438425312dfa333b8382dbad98df",
         "model.safetensors": "f55217be716b6a997b97b9d8d7eb6fad02e00858f5010ec24f64603c3a98a0e8",
     },
     ready=_published(
@@ -82,6 +90,7 @@ SMALL: Final = Source(
     digests={
         CONFIG: "224f72354f10d617a359cc82ad15a3c96e866b9b2ffadb81997eeea9e88e22ee",
         TOKENIZER: "9ca9acddb6525a194ec8ac7a87f24fbba7232a9a15ffa1af0c1224fcd888e47c",
+        TOKENIZER_CONFIG: "4ec77d44f62efeb38d7e044a1db318f6a939438425312dfa333b8382dbad98df",
         "model.safetensors": "e6bffe7435d7ddc10fd3b9a9efd429dafbacb1cb17015fb5562664e7532bf86e",
     },
     ready=_published(
@@ -145,14 +154,14 @@ def _activate(model: Path, memory_bytes_max: float, test: _Test) -> Path:
 def get_model(
     source: Source,
     folder: Path,
+    report: _Report,
     memory_bytes_max: float = math.inf,
-    on_fallback: Callable[[str], None] | None = None,
     *,
     test: _Test = None,
 ) -> Path:
     """Download the model into `folder` if needed, make it the active model, and return its path.
 
-    If the source's ready file cannot be fetched, `on_fallback` gets the reason, and the full weights are converted.
+    `report` gets the progress. If the source's ready file cannot be fetched, the full weights are converted.
     An interrupted download resumes. Raises NotAvailableError, NotFoundError, InvalidRequestError (also for a model
     that needs more than `memory_bytes_max`), or OSError if `folder` is not writable. The model becomes active only
     if it passes `test`.
@@ -162,14 +171,13 @@ def get_model(
         model = _installed(source, folder)
         if model is None and source.ready is not None:
             try:
-                model = _download(source.ready, folder)
+                model = _download(source.ready, folder, report)
             except (NotAvailableError, NotFoundError, InvalidRequestError) as error:
-                if on_fallback is not None:
-                    on_fallback(error.message)
-                model = _download(source, folder)
+                report(f"{error.message}; the full weights will be converted instead")
+                model = _download(source, folder, report)
                 for unfinished in folder.glob(f".{glob.escape(Path(source.ready.file).stem)}-*"):
                     shutil.rmtree(unfinished)
-        return _activate(model or _download(source, folder), memory_bytes_max, test)
+        return _activate(model or _download(source, folder, report), memory_bytes_max, test)
 
 
 def _installed(source: Source, folder: Path) -> Path | None:
@@ -188,19 +196,31 @@ def _pattern(name: str) -> str:
     return f"{glob.escape(name)}-{'[0-9a-f]' * 8}{ENDING}"
 
 
-def _download(source: Source, folder: Path) -> Path:
-    wanted, revision = _choose(source)
+def _download(source: Source, folder: Path, report: _Report) -> Path:
+    listing = list_files(source.repository, source.revision)
+    wanted = choose_files(source, list(listing.sizes))
     is_ready = wanted[0].endswith(ENDING)
-    target = _place(folder, Path(wanted[0]).stem if is_ready else source.repository.rpartition("/")[2], revision)
-    if not target.is_file():
-        scratch = folder / f".{target.stem}"
-        _call_hub("snapshot_download", source, revision=revision, allow_patterns=wanted, local_dir=scratch)
-        _check(scratch, source.digests)
-        if is_ready:
-            (scratch / wanted[0]).replace(target)
-        else:
-            _convert_atomically(scratch, target, source.repository)
-        shutil.rmtree(scratch)
+    name = Path(wanted[0]).stem if is_ready else source.repository.rpartition("/")[2]
+    target = _place(folder, name, listing.commit)
+    if target.is_file():
+        return target
+
+    # Its name has the commit, so a later attempt continues only the same files.
+    scratch = folder / f".{target.stem}"
+    scratch.mkdir(exist_ok=True)
+    files = {path: scratch / Path(path).name for path in wanted}
+    report(f"downloading {source.repository}")
+    with reporting_progress(list(files.values()), sum(listing.sizes[path] for path in wanted), report):
+        for path, file in files.items():
+            download_file(listing, path, file)
+    _check(scratch, source.digests)
+
+    if is_ready:
+        files[wanted[0]].replace(target)
+    else:
+        report("converting the weights, which takes a few minutes")
+        _convert_atomically(scratch, target, source.repository)
+    shutil.rmtree(scratch)
     return target
 
 
@@ -254,14 +274,6 @@ def _place(folder: Path, name: str, revision: str) -> Path:
     return folder / f"{name}-{revision[:8]}{ENDING}"
 
 
-def _choose(source: Source) -> tuple[Sequence[str], str]:
-    """Return the files to download and their commit."""
-    patterns = [f"*{ENDING}", CONFIG, TOKENIZER, TENSORS]
-    found = _call_hub("snapshot_download", source, revision=source.revision, allow_patterns=patterns, dry_run=True)
-    names = [one.filename for one in found]
-    return choose_files(source, names), found[0].commit_hash if found else ""
-
-
 def choose_files(source: Source, names: Sequence[str]) -> Sequence[str]:
     """Select one GGUF file from `names`, with 4 bits if possible, or else the files needed for conversion."""
     ready = [one for one in names if one.endswith(ENDING) and _PART not in one]
@@ -279,26 +291,7 @@ def choose_files(source: Source, names: Sequence[str]) -> Sequence[str]:
         return fit
     if not {CONFIG, TOKENIZER} < set(names):
         raise InvalidRequestError(f"{source.repository} has neither a GGUF file nor the files needed to convert one")
-    return [one for one in names if "/" not in one]
-
-
-def _call_hub(what: str, source: Source, **options: Any) -> Any:
-    """Call the hub client and convert its errors to one-line OrcaErrors."""
-    try:
-        import huggingface_hub
-        from huggingface_hub import errors
-    except ImportError as error:
-        raise NotAvailableError(f"cannot load the model hub client: {error}") from error
-    try:
-        return getattr(huggingface_hub, what)(source.repository, **options)
-    except errors.HFValidationError as error:
-        raise InvalidRequestError(f"invalid repository {source.repository!r}: expected OWNER/NAME") from error
-    except (OSError, errors.HTTPError) as error:
-        missing = (errors.RepositoryNotFoundError, errors.RevisionNotFoundError)
-        if isinstance(error, missing) or isinstance(error.__cause__, missing):
-            raise NotFoundError(f"the hub has no public repository {source.repository} at {source.revision}") from error
-        reason = str(error.__cause__ or error).strip().partition("\n")[0]
-        raise NotAvailableError(f"cannot download {source.repository}: {reason}") from error
+    return [name for pattern in _PUBLISHED_FILES for name in fnmatch.filter(names, pattern) if "/" not in name]
 
 
 def _check(folder: Path, digests: Mapping[str, str]) -> None:

@@ -1,24 +1,30 @@
-"""Report the progress of a download in plain lines, for a log or an SSH session in which no bar can be drawn."""
+"""Report the progress of a download in plain lines, which also work in a log and over SSH."""
 
 import threading
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 
 from orca.model.units import format_bytes
 
 
 @contextmanager
-def reporting_growth(folder: Path, report: Callable[[str], None], interval_s: float = 10) -> Iterator[None]:
-    """Say at each interval how much has been written to `folder`, which covers both downloading and converting."""
+def reporting_progress(
+    files: Sequence[Path], total_bytes: int, report: Callable[[str], None], interval_s: float = 10
+) -> Iterator[None]:
+    """Say at each interval how much of `total_bytes` the `files` have. They may not exist yet."""
     is_done = threading.Event()
-    bytes_before = _used_bytes(folder)
+
+    def progress() -> str:
+        written_bytes = sum(file.stat().st_size for file in files if file.exists())
+        return f"{format_bytes(written_bytes)} of {format_bytes(total_bytes)}"
 
     def watch() -> None:
         while not is_done.wait(interval_s):
-            written_bytes = max(0, _used_bytes(folder) - bytes_before)
-            report(f"{format_bytes(written_bytes)} written so far")
+            report(f"downloaded {progress()}")
 
+    if any(file.exists() for file in files):
+        report(f"resuming at {progress()}")
     thread = threading.Thread(target=watch, daemon=True)
     thread.start()
     try:
@@ -26,12 +32,3 @@ def reporting_growth(folder: Path, report: Callable[[str], None], interval_s: fl
     finally:
         is_done.set()
         thread.join()
-
-
-def _used_bytes(folder: Path) -> int:
-    """Count allocated blocks, because a parallel download gives a file its full length early."""
-    total = 0
-    with suppress(OSError):  # the download renames and removes its files
-        for path in folder.rglob("*"):
-            total += 512 * path.stat().st_blocks
-    return total

@@ -11,6 +11,7 @@ import msgspec
 import numpy as np
 
 from orca.errors import UNREADABLE, InvalidRequestError
+from orca.weights.chat_template import read_chat_template
 from orca.weights.tokenizer_json_reader import Tokenizer, read_tokenizer
 
 type Array = np.ndarray[Any, np.dtype[Any]]
@@ -70,6 +71,8 @@ def convert(folder: Path, target: Path, name: str) -> None:
         writer.add_file_type(gguf.LlamaFileType.MOSTLY_Q4_0 if is_four_bit else gguf.LlamaFileType.MOSTLY_Q8_0)
         _write_hyperparameters(writer, config)
         _write_tokenizer(writer, config, tokenizer)
+        if template := read_chat_template(folder):
+            writer.add_chat_template(template)
         count = sum(_write_tensors(writer, file, config, is_four_bit=is_four_bit) for file in files)
         if count < _LAYER_TENSORS * config.num_hidden_layers + 2:
             raise InvalidRequestError(f"{folder} has only {count} of the model's tensors: a {TENSORS} is missing")

@@ -4,8 +4,8 @@ The packages are named one by one, never as an extra: `orca` on PyPI is another 
 """
 
 import importlib.util
+import os
 import platform
-import subprocess
 import sys
 import sysconfig
 import tarfile
@@ -15,6 +15,7 @@ from importlib import metadata
 from pathlib import Path
 from typing import Final
 
+from orca.bundle.build_tools import run_tool
 from orca.bundle.engine import PACKAGE_DIR
 from orca.bundle.parts import Part, engine_part, obtain
 from orca.errors import NotAvailableError
@@ -70,7 +71,7 @@ def _install_packages(packages: Sequence[str]) -> None:
         constraints.flush()
         command = [sys.executable, "-P", "-m", "pip", "install", "--disable-pip-version-check"]
         command += [f"--constraint={constraints.name}", *packages]
-        done = subprocess.run(command, capture_output=True, errors="replace", check=False)  # noqa: S603 - no shell
+        done = run_tool(command, os.environ)
 
     if done.returncode:
         errors = [line.strip() for line in done.stderr.splitlines() if line.lower().startswith("error")]

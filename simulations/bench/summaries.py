@@ -1,6 +1,6 @@
-"""Print a model's summaries of recorded incidents for a judge, and measure their cost.
+"""Print a model's summaries of recorded incidents or nights for a judge, and measure their cost.
 
-Record the incidents with `python -m simulations.bench.system.incidents --record DIR`.
+Record them with `--record DIR` of `simulations.bench.system.incidents`, or of its `nights`.
 """
 
 import argparse
@@ -10,50 +10,52 @@ import sys
 import time
 from collections.abc import Mapping, Sequence
 from pathlib import Path
+from typing import Any
 
 import msgspec
 import psutil
 import trio
 
 from node.alerts.local_model.driver import LocalModel
+from node.alerts.summaries.alert_facts import overview_of
 from node.alerts.summaries.local_writer import LocalWriter
-from node.alerts.summaries.summarizer import write_summary
+from node.alerts.summaries.status_note import StatusNote
 from node.core.clock_and_ids import SystemClock
 from orca.config import AiSection
 from orca.errors import InvalidRequestError, OrcaError
-from orca.model.incident_report import IncidentReport
+from orca.model.alert import AlertView
 from simulations.bench.report import Measurement, print_progress, show
 
 
-class _Recording(msgspec.Struct):
-    incident: str
-    reports: tuple[IncidentReport, ...]
-
-
-def recorded_reports(directory: Path) -> dict[str, IncidentReport]:
-    """Return the report of each incident's first alert. Raises InvalidRequestError."""
-    reports = {}
+def recorded_facts(directory: Path) -> dict[str, tuple[str, ...]]:
+    """Return the facts of each recording's first summary. Raises InvalidRequestError."""
+    found = {}
     for file in sorted(directory.glob("*.json")):
         try:
-            recording = msgspec.json.decode(file.read_bytes(), type=_Recording)
+            recording = msgspec.json.decode(file.read_bytes())
         except (OSError, msgspec.MsgspecError) as error:
             raise InvalidRequestError(f"cannot read the recording {file}: {error}") from error
-        if not recording.reports:
-            raise InvalidRequestError(f"{file} has no report, because the incident raised no alert; record it again")
-        reports[recording.incident] = recording.reports[0]
-    if not reports:
+        found[file.stem] = _facts_of(recording)
+    if not found:
         raise InvalidRequestError(f"{directory} has no recordings; write them with the incident benchmark's --record")
-    return reports
+    return found
 
 
-async def summarize(reports: Mapping[str, IncidentReport], model: LocalModel) -> list[Measurement]:
-    """Print each finding and its summary. Raises NotAvailableError if the model fails."""
+def _facts_of(recording: Any) -> tuple[str, ...]:
+    if "incident" not in recording:
+        return tuple(recording[NIGHT_SUMMARY]["overview"].get("facts", ()))
+    return overview_of(msgspec.convert(recording["alerts"], tuple[AlertView, ...])).facts
+
+
+async def summarize(recorded: Mapping[str, tuple[str, ...]], model: LocalModel) -> list[Measurement]:
+    """Print the facts, the model's response and what is shown of it. Raises NotAvailableError if the model fails."""
     times_s: list[float] = []
-    for name, report in reports.items():
+    for name, facts in recorded.items():
+        note = StatusNote(facts)
         began = time.perf_counter()
-        prose = await write_summary(LocalWriter(model), report)
+        response = await LocalWriter(model).write(note.prompt) if facts else ""
         times_s.append(time.perf_counter() - began)
-        sys.stdout.write(f"## {name}\nfinding: {report.finding}\nsummary: {prose.text or f'({prose.note})'}\n")
+        sys.stdout.write(f"## {name}\nfacts: {' '.join(facts)}\nresponse: {response}\nshown: {note.checked(response)}\n")
         sys.stdout.flush()
 
     worker = psutil.Process(model.process_id)
@@ -71,7 +73,7 @@ async def _run(directory: Path, config: AiSection) -> int:
     async with trio.open_nursery() as nursery:
         nursery.start_soon(model.run)
         try:
-            show(await summarize(recorded_reports(directory), model))
+            show(await summarize(recorded_facts(directory), model))
         except OrcaError as error:
             print_progress(error.message)
             exit_code = 2

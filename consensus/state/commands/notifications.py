@@ -1,5 +1,7 @@
 """Commands that manage notification channels and track deliveries."""
 
+from typing import ClassVar
+
 from consensus.state.commands.base import Change, CommandPart, SystemCommand
 from orca.model.event import Severity
 from orca.model.ids import ChannelName, NodeId, ProjectName, SecretId
@@ -12,10 +14,14 @@ class PutChannel(Change, frozen=True, kw_only=True, tag="put_channel"):
     The URL is stored in `secret`, because for most services it is enough to post messages.
     """
 
+    fields_since: ClassVar[dict[str, int]] = {"daily_at": 8, "time_zone": 8}
+
     channel: ChannelName
     secret: SecretId
     severity: Severity = Severity.WARNING
     project: ProjectName | None = None
+    daily_at: str = ""
+    time_zone: str = "UTC"
 
 
 class RemoveChannel(Change, frozen=True, kw_only=True, tag="remove_channel"):

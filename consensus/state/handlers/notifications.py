@@ -82,6 +82,8 @@ def _put(state: ClusterState, command: PutChannel) -> None:
         raise CommandRejected("not_found", f"there is no secret {command.secret[:80]!r} with the channel's URL")
     if command.project is not None:
         check_text("the project", command.project)
+    check_text("the time of the daily summary", command.daily_at, may_be_empty=True)
+    check_text("the time zone", command.time_zone)
     known = state.channels.get(command.channel)
     if known is None:
         check_capacity("channels", len(state.channels), CHANNELS_MAX, "remove some")
@@ -90,6 +92,8 @@ def _put(state: ClusterState, command: PutChannel) -> None:
         secret=command.secret,
         severity=command.severity,
         project=command.project,
+        daily_at=command.daily_at,
+        time_zone=command.time_zone,
         created_at_ms=command.at_ms if known is None else known.created_at_ms,
         created_by=command.actor if known is None else known.created_by,
     )

@@ -12,11 +12,14 @@ from node.alerts.ask.question_parser import Question, span_text
 from node.alerts.ask.sources import AUDIT_RECORDS_MAX
 from node.alerts.ask.topics import ChangeKind, Topic, change_kinds_of
 from node.alerts.diagnosis.evidence import describe_revision
+from node.alerts.diagnosis.timeline import TAKEOVERS
 from node.core.event_identity import has_actor
+from orca.model.alert import AlertView
 from orca.model.ask_view import Statement
 from orca.model.core_api_view import RevisionView
 from orca.model.event import EventKind, NodeEvent
 from orca.model.ids import DEFAULT_PROJECT, NodeId, ServiceId
+from orca.model.incident_evidence import ChangeSupport, RecentChange
 from orca.model.job_derivation import CRON_ACTOR
 from orca.model.run_names import owner_of
 
@@ -43,7 +46,7 @@ _EVENTS: Final = {
     EventKind.SERVICE_STOPPED: ChangeKind.STOP,
     EventKind.SERVICE_RESTARTED: ChangeKind.RESTART,
     EventKind.SERVICE_REMOVED: ChangeKind.REMOVAL,
-    EventKind.VOLUME_MOVED: ChangeKind.OTHER,
+    **dict.fromkeys((*TAKEOVERS, EventKind.VOLUME_MOVED, EventKind.RESTORE_FINISHED), ChangeKind.MOVE),
     EventKind.CERTIFICATE_ISSUED: ChangeKind.OTHER,
 }
 _SERVICE_ACTIONS: Final = {
@@ -61,6 +64,9 @@ _OTHER_ACTIONS: Final = {
     "set_standby": "A standby of {} was set up",
     "remove_standby": "The standby of {} was removed",
     "promote_standby": "The standby of {} was promoted",
+    "acknowledge_alerts": "The alert {} was acknowledged",
+    "resolve_alerts": "The alert {} was marked as resolved",
+    "silence_alerts": "The {} was set",
     "set_backup_repository": "The backup repository was changed",
     "recover_quorum": "A new quorum was forced",
     "set_quota": "The quota of {} was set",
@@ -91,12 +97,13 @@ _ACTIONS: Final = {
 
 
 class Change(NamedTuple):
-    """`subjects` are the IDs of services and secrets, and the names of nodes."""
+    """`subjects` are the IDs of services and secrets, and the names of nodes. `brief` has no time and no values."""
 
     at_ms: int
     kind: ChangeKind
     subjects: tuple[str, ...]
     has_author: bool
+    brief: str
     statement: Statement
     revision: int | None = None
     """The revision that it made, if any."""
@@ -144,16 +151,20 @@ def changes(question: Question, facts: Facts) -> list[Statement]:
 
 
 def _with_verdict(change: Change, facts: Facts) -> Statement:
-    """Return the statement of a change. During an incident, add whether the diagnosis blames its revision."""
-    if change.revision is None or not facts.firing:
-        return change.statement
+    """Return the statement of a change, and add what the most urgent alert that names it says."""
+    for alert in facts.firing:
+        for named in alert.changes:
+            is_same = named.service in change.subjects and named.revision == change.revision
+            if is_same and named.support is not ChangeSupport.UNRELATED:
+                return replace(change.statement, text=f"{change.statement.text} {verdict_of(named, alert)}")
+    return change.statement
 
-    verdict = "Orca blames no firing alert on it."
-    for alert in reversed(facts.firing):  # the most urgent alert has the last word
-        for suspect in alert.changes:
-            if suspect.is_blamed and suspect.service in change.subjects and suspect.revision == change.revision:
-                verdict = f"It probably broke {alert.subject}."
-    return replace(change.statement, text=f"{change.statement.text} {verdict}")
+
+def verdict_of(change: RecentChange, alert: AlertView) -> str:
+    """Say how strongly the evidence ties a change to an alert."""
+    if change.is_blamed:
+        return f"The evidence points to it for the failure of {alert.subject}: {change.reason}."
+    return f"It came shortly before the failure of {alert.subject}, but only its time points to it."
 
 
 def _subjects(question: Question, facts: Facts, *, is_wide: bool) -> set[str]:
@@ -184,10 +195,11 @@ def _of_events(facts: Facts) -> Iterator[Change]:
         elif event.kind.value.startswith("member."):
             subject = event.subject or text.partition(" ")[0]
         elif (subject := facts.node_name(event.node)) not in text:
-            text = f"On {subject}: {text}"
+            text = f"On {subject}, {text}"
         statement = event_statement(facts, f"{text}, {ago(facts, event.at_ms)}.{details}", event, command)
         revision = event.revision if event.kind in _REVISING else None
-        yield Change(event.at_ms, _EVENTS[event.kind], (subject,), has_actor(event), statement, revision)
+        brief = text.partition(": ")[0]
+        yield Change(event.at_ms, _EVENTS[event.kind], (subject,), has_actor(event), brief, statement, revision)
 
 
 def _is_made_by(revision: RevisionView, event: NodeEvent) -> bool:
@@ -204,18 +216,19 @@ def _of_revisions(facts: Facts) -> Iterator[Change]:
     for service, revisions in facts.revisions.items():
         for one in [one for one in revisions if (service, one.revision) not in reported]:
             name, by = name_of(service), f" by {one.author}" if one.author else ""
-            text = f"Revision {one.revision} of {name} ({one.cause}) was made{by}, {ago(facts, one.created_at_ms)}."
+            brief = f"Revision {one.revision} of {name} ({one.cause}) was made{by}"
+            text = f"{brief}, {ago(facts, one.created_at_ms)}."
             kind = next(iter(change_kinds_of(one.cause)), ChangeKind.DEPLOY)
             said = state_statement(facts, text + _fields(service, one), f"history of {name}", f"orca history {name}")
-            yield Change(one.created_at_ms, kind, (service,), bool(by), said, one.revision)
+            yield Change(one.created_at_ms, kind, (service,), bool(by), brief, said, one.revision)
 
 
 def _of_secrets(facts: Facts) -> Iterator[Change]:
     """The list of secrets has each one's last change, also for a caller who cannot read the audit log."""
     for one in facts.secrets:
-        text = f"The secret {one.id} was set by {one.updated_by}, {ago(facts, one.updated_at_ms)}."
-        said = state_statement(facts, text, "secrets", "orca secrets ls")
-        yield Change(one.updated_at_ms, ChangeKind.SECRET, (one.id,), True, said)
+        brief = f"The secret {one.id} was set by {one.updated_by}"
+        said = state_statement(facts, f"{brief}, {ago(facts, one.updated_at_ms)}.", "secrets", "orca secrets ls")
+        yield Change(one.updated_at_ms, ChangeKind.SECRET, (one.id,), True, brief, said)
 
 
 def _of_audit(facts: Facts) -> Iterator[Change]:
@@ -229,5 +242,6 @@ def _of_audit(facts: Facts) -> Iterator[Change]:
         (kind, wording), subject = _ACTIONS[one.action], facts.node_name(NodeId(one.subject))
         names = re.split(",? ", subject)
         names += [] if kind is ChangeKind.NODE else [f"{DEFAULT_PROJECT}/{name}" for name in names]
-        text = f"{wording.format(subject)} by {one.actor or 'Orca'}, {ago(facts, one.at_ms)}."
-        yield Change(one.at_ms, kind, tuple(names), True, state_statement(facts, text, "audit log", "orca audit"))
+        brief = f"{wording.format(subject)} by {one.actor or 'Orca'}"
+        said = state_statement(facts, f"{brief}, {ago(facts, one.at_ms)}.", "audit log", "orca audit")
+        yield Change(one.at_ms, kind, tuple(names), True, brief, said)

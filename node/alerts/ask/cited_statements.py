@@ -137,13 +137,12 @@ def alert_statements(alert: AlertView, *, has_cause: bool = True) -> list[Statem
     citation = Citation(
         kind=CitationKind.ALERT, text=alert.quotes[0] if alert.quotes else alert.id, at_ms=alert.last_ms
     )
-    found = [Statement(text=alert.headline_with_impact, citation=citation, command=shown)]
+    found = [Statement(text=alert.headline, citation=citation, command=shown)]
     if has_cause and (taken := alert.acknowledged) is not None:
         found.append(about_alert(alert, f"{taken.by} has acknowledged it{reason_of(taken.reason)}.", taken.at_ms))
     source = Citation(kind=CitationKind.ALERT, text=alert.id)
     for cause in alert.causes[:1] if has_cause else ():
         texts = [f"{one.text}." for one in alert.evidence if one.kind in _TELLING][:EVIDENCE_MAX]
-        texts = texts or [f"Possible cause: {cause.cause} ({cause.because})."]
         found += [Statement(text=text, citation=source, command=cause.command) for text in texts]
     return found
 

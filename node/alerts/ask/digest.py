@@ -1,64 +1,58 @@
 """Summarize the firing alerts, or a period: what is broken, what changed and what to do first. No I/O."""
 
 from collections.abc import Sequence
-from dataclasses import dataclass, field
 from typing import Final
 
 from node.alerts.ask.change_answers import Change, all_changes
-from node.alerts.ask.cited_statements import about_alert, ago, listed, state_statement
+from node.alerts.ask.cited_statements import about_alert, ago, state_statement
 from node.alerts.ask.fact_types import Facts
+from node.alerts.ask.incidents import Incident, incidents_of
 from node.alerts.ask.periods import Period
+from node.alerts.ask.topics import ChangeKind
 from node.alerts.diagnosis.evidence import RECENT_MS
+from node.alerts.diagnosis.sightings import quoted
 from node.alerts.previous_occurrence import RUNS_MAX
-from node.alerts.scheduled_runs import is_about_run
-from node.monitoring.alert_rules import SPECS
-from orca.model.alert import AlertState, AlertView
+from node.alerts.summaries.alert_facts import NAMES_MAX, overview_of
+from node.alerts.templates import listed
+from orca.model.alert import AlertView, Overview
 from orca.model.ask_view import AlertDigest, Citation, CitationKind, Statement
 from orca.model.core_api_view import NodeSilence, Observation
-from orca.model.event import Severity
 from orca.model.units import format_duration
 
-INCIDENTS_MAX: Final = 5
-CHANGES_MAX: Final = 3
-
-
-@dataclass
-class _Incident:
-    """Alerts with one root that fired at the same time. `alert` stands for them.
-
-    `has_diagnosis` is false for an earlier occurrence of `alert`, which may have had another cause.
-    """
-
-    alert: AlertView
-    since_ms: int
-    until_ms: int
-    is_firing: bool = False
-    has_diagnosis: bool = False
-    subjects: set[str] = field(default_factory=set)
-
-    @property
-    def root(self) -> str:
-        alert = self.alert
-        diagnosed = (alert.root_node or alert.root_service) if self.has_diagnosis else None
-        return diagnosed or alert.service or alert.subject
+INCIDENTS_MAX: Final = 10
+CHANGES_MAX: Final = 10
+BRIEF_CHANGES_MAX: Final = 5
 
 
 def digest(facts: Facts, period: Period | None, observation: Observation, silent: Sequence[NodeSilence]) -> AlertDigest:
     """Summarize `period`, or without one the firing alerts. Those of `facts` must be in the order of their impact."""
-    incidents = _incidents(facts, period)
+    incidents = incidents_of(facts, period)
+    changes = _changes(facts, period, incidents)
+    overview = overview_of(facts.firing)
+    if period is not None:
+        recorded = "1 incident is" if len(incidents) == 1 else f"{len(incidents) or 'No'} incidents are"
+        headline = f"{recorded} recorded {period.text}. {overview.headline}"
+        overview = Overview(headline=headline, facts=_brief_facts(period, incidents, changes))
+
     broken = [_describe(facts, incident) for incident in incidents[:INCIDENTS_MAX]]
-    if rest := incidents[INCIDENTS_MAX:]:
-        subjects = list(dict.fromkeys(incident.alert.subject for incident in rest))
-        broken.append(state_statement(facts, f"{len(rest)} more: {listed(subjects)}.", "alerts", "orca alerts --all"))
+    if len(incidents) > INCIDENTS_MAX:
+        broken.append(state_statement(facts, _further_incidents(incidents), "alerts", "orca alerts --all"))
+    changed = [change.statement for change in changes[:CHANGES_MAX]]
+    if len(changes) > CHANGES_MAX:
+        text = f"Changes that are not listed: {len(changes) - CHANGES_MAX}."
+        changed.append(state_statement(facts, text, "events", "orca events --limit 1000"))
 
     gaps = [f"Node {node.name} did not respond, so its alerts may be missing." for node in silent]
     return AlertDigest(
         observation=observation,
-        headline=_headline(facts, period, incidents),
+        headline=overview.headline,
         broken=tuple(broken),
-        changed=tuple(_changed(facts, period, incidents)),
+        changed=tuple(changed),
         first_step=_first_step(facts),
         gaps=(*gaps, *_gaps_in_history(facts, period)),
+        overview=overview,
+        since_ms=None if period is None else period.since_ms,
+        until_ms=None if period is None else period.until_ms,
     )
 
 
@@ -70,96 +64,80 @@ def digest_statements(found: AlertDigest) -> tuple[Statement, ...]:
     return (headline, *found.broken, *found.changed, *first_step)
 
 
-def _incidents(facts: Facts, period: Period | None) -> list[_Incident]:
-    """Return the firing incidents by impact, and then the others by severity and length."""
-    every = [incident for alert in facts.alerts for incident in _occurrences(alert, facts.now_ms)]
-    if period is None:
-        return [incident for incident in every if incident.is_firing]
+def _brief_facts(period: Period, incidents: Sequence[Incident], changes: Sequence[Change]) -> tuple[str, ...]:
+    """Return the facts for a model. They have times of day, because "5m ago" would soon be wrong in its text."""
+    found = [_outline(incident, period.clock(incident.since_ms)) for incident in incidents[:INCIDENTS_MAX]]
+    if len(incidents) > INCIDENTS_MAX:
+        found.append(_further_incidents(incidents))
 
-    within = [incident for incident in every if period.overlaps(incident.since_ms, incident.until_ms)]
-    firing = [incident for incident in within if incident.is_firing]
-    ended = [incident for incident in within if not incident.is_firing]
-
-    # The diagnosis has merged the firing alerts. Once they resolve, they are separate again.
-    merged: list[_Incident] = []
-    for incident in sorted(ended, key=lambda incident: (incident.root, incident.since_ms)):
-        last = merged[-1] if merged else None
-        if last is None or last.root != incident.root or last.until_ms < incident.since_ms:
-            merged.append(incident)
-        else:
-            last.until_ms = max(last.until_ms, incident.until_ms)
-            last.subjects |= incident.subjects
-
-    merged.sort(key=lambda past: (past.alert.severity is not Severity.ERROR, past.since_ms - past.until_ms))
-    return firing + merged
+    in_order = sorted(changes[:BRIEF_CHANGES_MAX], key=lambda change: change.at_ms)
+    found += [f"{change.brief}, {period.clock(change.at_ms)}." for change in in_order]
+    if rest := len(changes) - len(in_order):
+        found.append("There was 1 other change." if rest == 1 else f"There were {rest} other changes.")
+    return tuple(found)
 
 
-def _occurrences(alert: AlertView, now_ms: int) -> list[_Incident]:
-    latest = _Incident(
-        alert,
-        alert.since_ms,
-        alert.resolved_at_ms or now_ms,
-        is_firing=alert.state is AlertState.FIRING,
-        has_diagnosis=alert.summary is not None,
-        subjects={alert.subject},
-    )
-    earlier = [run for run in alert.earlier if run.alert == alert.id]
-    return [latest, *(_Incident(alert, run.since_ms, run.until_ms, subjects={alert.subject}) for run in earlier)]
+def _outline(incident: Incident, when: str) -> str:
+    """Say what broke, for how long and, if Orca observed that, why."""
+    lasted_s = (incident.until_ms - incident.since_ms) // 1000
+    if incident.is_firing:
+        end = "its alert is still open"
+    else:
+        end = f"that ended after {format_duration(lasted_s)}" if lasted_s else "that is over"
+    sentences = [f"{incident.began} {when}, and {end}."]
+
+    if others := sorted(incident.subjects - {incident.alert.subject}):
+        sentences.append(f"The incident included {listed(others, NAMES_MAX)}.")
+    if incident.has_diagnosis and (cause := incident.alert.observed_cause) is not None:
+        sentences.append(f"The cause{'' if incident.is_firing else ' at the time'}: {cause.cause}.")
+    return " ".join(sentences)
 
 
-def _headline(facts: Facts, period: Period | None, incidents: Sequence[_Incident]) -> str:
-    count = len(facts.firing)
-    now = "1 alert is firing" if count == 1 else f"{count or 'No'} alerts are firing"
-    failing = sum(alert.impact is not None and bool(alert.impact.failed_share) for alert in facts.firing)
-    now += f" now, {failing} with failing requests." if failing else " now."
-    if period is None:
-        return now
-
-    recorded = "1 incident is" if len(incidents) == 1 else f"{len(incidents) or 'No'} incidents are"
-    return f"{recorded} recorded {period.text}. {now}"
+def _further_incidents(incidents: Sequence[Incident]) -> str:
+    rest = incidents[INCIDENTS_MAX:]
+    subjects = dict.fromkeys(subject for incident in rest for subject in sorted(incident.subjects))
+    return f"Further incidents involved {listed(list(subjects), NAMES_MAX)}."
 
 
-def _describe(facts: Facts, incident: _Incident) -> Statement:
+def _describe(facts: Facts, incident: Incident) -> Statement:
     alert = incident.alert
-    began = SPECS[alert.rule].began or f"raised the alert {alert.rule.value}"
-    # The subject of a schedule's alert is its last failed run, while the incident began with the first.
-    subject = f"A run of {alert.id.partition(':')[2]}" if is_about_run(alert) else alert.subject
-    sentences = [f"{subject} {began} {ago(facts, incident.since_ms)}."]
-
-    if others := sorted(incident.subjects - {alert.subject}):
-        sentences.append(f"The incident included {listed(others)}.")
-    if not incident.is_firing:
-        sentences.append(f"It was over after {format_duration((incident.until_ms - incident.since_ms) // 1000)}.")
-    elif alert.impact is not None:
+    sentences = [_outline(incident, ago(facts, incident.since_ms))]
+    if incident.is_firing and alert.impact is not None:
         sentences.append(alert.impact.text)
-    if incident.has_diagnosis and alert.causes:
-        sentences.append(f"Possible cause: {alert.causes[0].cause}.")
+    if incident.has_diagnosis:
+        logs = [item for item in alert.evidence if item.line]
+        sentences += [f"{item.logged_by} logged {quoted(item.line)}." for item in logs[:1]]
     return about_alert(alert, " ".join(sentences))
 
 
-def _changed(facts: Facts, period: Period | None, incidents: Sequence[_Incident]) -> list[Statement]:
-    """Return the last change before each incident, the worst incident first, and then the period's other changes."""
-    changes = [change for change in all_changes(facts) if change.has_author]
+def _changes(facts: Facts, period: Period | None, incidents: Sequence[Incident]) -> list[Change]:
+    """Return the last change before each incident, and then those of the period: moves, reactions and the rest."""
+    changes = [change for change in all_changes(facts) if change.has_author or change.kind is ChangeKind.MOVE]
     suspects = [_last_change_before(incident, changes, facts) for incident in incidents]
     found = [change for change in dict.fromkeys(suspects) if change is not None]
-    if period is not None:
-        within = [change for change in changes if period.overlaps(change.at_ms, change.at_ms)]
-        found += [change for change in within if change not in suspects]
+    if period is None:
+        return found
 
-    statements = [change.statement for change in found[:CHANGES_MAX]]
-    if len(found) > CHANGES_MAX:
-        text = f"Changes that are not listed: {len(found) - CHANGES_MAX}."
-        statements.append(state_statement(facts, text, "events", "orca events --limit 1000"))
-    return statements
+    def rank(change: Change) -> tuple[bool, bool]:
+        is_reaction = any(
+            incident.since_ms <= change.at_ms <= incident.until_ms and _concerns(change, incident, facts)
+            for incident in incidents
+        )
+        return change.kind not in {ChangeKind.MOVE, ChangeKind.NODE}, not is_reaction
+
+    within = [change for change in changes if period.overlaps(change.at_ms, change.at_ms) and change not in suspects]
+    return found + sorted(within, key=rank)
 
 
-def _last_change_before(incident: _Incident, changes: Sequence[Change], facts: Facts) -> Change | None:
-    subjects = {incident.root, *incident.alert.services}
+def _last_change_before(incident: Incident, changes: Sequence[Change], facts: Facts) -> Change | None:
+    recent = (change for change in changes if 0 <= incident.since_ms - change.at_ms <= RECENT_MS)
+    return next((change for change in recent if _concerns(change, incident, facts)), None)
+
+
+def _concerns(change: Change, incident: Incident, facts: Facts) -> bool:
+    subjects = {incident.root, incident.alert.id, *incident.alert.services}
     subjects |= {secret.id for secret in facts.secrets if not subjects.isdisjoint(secret.users)}
-    for change in changes:
-        if 0 <= incident.since_ms - change.at_ms <= RECENT_MS and not subjects.isdisjoint(change.subjects):
-            return change
-    return None
+    return not subjects.isdisjoint(change.subjects)
 
 
 def is_handled(alert: AlertView) -> bool:
@@ -170,10 +148,7 @@ def is_handled(alert: AlertView) -> bool:
 def _first_step(facts: Facts) -> Statement | None:
     """Return the advice for the worst alert, preferring one that nobody has taken on."""
     first = min(facts.firing, key=is_handled, default=None)
-    if first is None:
-        return None
-    cause = f" Possible cause: {first.causes[0].cause}." if first.causes else ""
-    return about_alert(first, f"Look at {first.subject} first.{cause} {first.next_step}".rstrip())
+    return None if first is None else about_alert(first, f"Look at {first.subject} first. {first.next_step}".rstrip())
 
 
 def _gaps_in_history(facts: Facts, period: Period | None) -> list[str]:
@@ -186,9 +161,9 @@ def _gaps_in_history(facts: Facts, period: Period | None) -> list[str]:
 
     frequent = []
     for alert in facts.alerts:
-        starts_ms = [run.since_ms for run in alert.earlier if run.alert == alert.id]
+        starts_ms = [run.since_ms for run in alert.earlier]
         if len(starts_ms) >= RUNS_MAX and min(starts_ms) > period.since_ms:
             frequent.append(alert.id)
     if frequent:
-        gaps.append(f"Only the last {RUNS_MAX + 1} occurrences of {listed(frequent)} are known.")
+        gaps.append(f"Only the last {RUNS_MAX + 1} occurrences of {listed(frequent, NAMES_MAX)} are known.")
     return gaps

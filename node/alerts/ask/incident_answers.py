@@ -5,6 +5,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from node.alerts.ask.change_answers import verdict_of
 from node.alerts.ask.cited_statements import about_alert, ago, alert_statements, listed, state_statement
 from node.alerts.ask.digest import is_handled
 from node.alerts.ask.fact_types import Facts, name_of
@@ -14,6 +15,7 @@ from node.alerts.ask.troubleshooting import working_services
 from node.monitoring.alert_rules import SPECS
 from orca.model.alert import AlertState, AlertView
 from orca.model.ask_view import Statement
+from orca.model.incident_evidence import ChangeSupport
 from orca.model.remedy import RemedyAction
 from orca.model.units import format_duration
 
@@ -60,7 +62,7 @@ def onset(question: Question, facts: Facts) -> list[Statement]:
         if len(alert.timeline) > 1:
             steps = "; ".join(f"{step.text} {ago(facts, step.at_ms)}" for step in alert.timeline)
             found.append(about_alert(alert, f"In order: {steps}."))
-        earlier = [ago(facts, run.since_ms) for run in alert.earlier if run.alert == alert.id]
+        earlier = [ago(facts, run.since_ms) for run in alert.earlier]
         text = f"It also fired {listed(earlier)}." if earlier else "No earlier occurrence is recorded."
         found.append(about_alert(alert, text))
     return found
@@ -82,21 +84,14 @@ def causing_change(question: Question, facts: Facts) -> list[Statement]:
     alerts = asked_alerts(question, facts) or facts.firing[:ALERTS_MAX]
     found = []
     for alert in alerts:
-        change = alert.blamed_change
-        if change is not None:
-            text = f"A change probably broke {alert.subject}: {change.text}, {ago(facts, change.at_ms)}."
-        elif alert.changes:
-            change = alert.changes[0]
-            text = (
-                f"No evidence ties the failure of {alert.subject} to a deploy, although {change.text}, "
-                f"{ago(facts, change.at_ms)}."
-            )
+        if alert.changes and (change := alert.changes[0]).support is not ChangeSupport.UNRELATED:
+            text = f"{ago(facts, change.at_ms)}, {change.text}. {verdict_of(change, alert)}"
         else:
-            text = f"No deploy is known to have changed anything shortly before the failure of {alert.subject}."
+            text = f"No deploy is known to have changed anything that bears on the failure of {alert.subject}."
         found += [about_alert(alert, text), *alert_statements(alert, has_cause=False)]
 
     involved = {service for alert in alerts for service in alert.services}
-    involved |= {change.service for alert in alerts for change in alert.changes if change.is_blamed}
+    involved |= {change.service for alert in alerts for change in alert.changes}
     if alerts and (cleared := [name_of(service) for service in question.services if service not in involved]):
         found.insert(0, state_statement(facts, f"No evidence points to {listed(cleared)}.", "alerts", "orca alerts"))
     return found
@@ -112,7 +107,7 @@ def next_steps(question: Question, facts: Facts) -> list[Statement]:
     found = []
     for kind, (action, name) in _ACTIONS.items():
         if kind in question.change_kinds and all(remedy.action is not action for remedy in facts.remedies):
-            found.append(about_alert(first, f"Orca does not propose {name} for {first.subject}."))
+            found.append(about_alert(first, f"Orca does not advise {name} for {first.subject}."))
 
     if later or not question.services:
         found.append(about_alert(first, f"Look at {first.subject} first."))
@@ -120,7 +115,7 @@ def next_steps(question: Question, facts: Facts) -> list[Statement]:
         text = f"The proposed fix is to {remedy.text}, because {remedy.because}."
         found.append(state_statement(facts, text, first.id, f"orca alerts fix {first.id}"))
     found += alert_statements(first)
-    return found + [about_alert(alert, f"After that: {alert.headline_with_impact}") for alert in later]
+    return found + [about_alert(alert, f"After that: {alert.headline}") for alert in later]
 
 
 def silencing(question: Question, facts: Facts) -> list[Statement]:

@@ -1,5 +1,6 @@
 """The period that a summary covers. No I/O."""
 
+from datetime import UTC, datetime
 from typing import Final, NamedTuple
 
 from orca.errors import InvalidRequestError
@@ -26,13 +27,20 @@ class Period(NamedTuple):
     since_ms: int
     until_ms: int
     text: str
+    utc_offset_s: int = 0
+
+    def clock(self, at_ms: int) -> str:
+        """Format a time on the asker's clock, with its date unless the time alone is clear."""
+        is_clear = 0 <= self.until_ms - at_ms <= DAY_MS + HOUR_MS
+        moment = datetime.fromtimestamp(at_ms // 1000 + self.utc_offset_s, UTC)
+        return f"at {moment:%H:%M}" if is_clear else f"on {moment:%Y-%m-%d} at {moment:%H:%M}"
 
     def overlaps(self, since_ms: int, until_ms: int) -> bool:
         """Return whether any moment from `since_ms` to `until_ms` is in the period."""
         return since_ms <= self.until_ms and until_ms >= self.since_ms
 
 
-def period_between(since_ms: int | None, until_ms: int | None, now_ms: int) -> Period:
+def period_between(since_ms: int | None, until_ms: int | None, now_ms: int, utc_offset_s: int = 0) -> Period:
     """Return the period, which by default ends now and lasts a day. Raises InvalidRequestError."""
     until_ms = now_ms if until_ms is None else min(until_ms, now_ms)
     if since_ms is None:
@@ -43,14 +51,14 @@ def period_between(since_ms: int | None, until_ms: int | None, now_ms: int) -> P
     start = format_duration((now_ms - since_ms) // 1000)
     end = format_duration((now_ms - until_ms) // 1000)
     text = f"in the last {start}" if until_ms == now_ms else f"between {start} and {end} ago"
-    return Period(since_ms, until_ms, text)
+    return Period(since_ms, until_ms, text, utc_offset_s)
 
 
 def asked_period(words: str, span_s: int, now_ms: int, utc_offset_s: int) -> Period:
     """Return the period that `words` such as "last night" mean on the asker's clock, or else the last `span_s`."""
     hours = _HOURS.get(words.removeprefix("since "))
     if hours is None:
-        return period_between(now_ms - span_s * 1000, None, now_ms)
+        return period_between(now_ms - span_s * 1000, None, now_ms, utc_offset_s)
 
     midnight_ms = now_ms - (now_ms + utc_offset_s * 1000) % DAY_MS
     since_ms, until_ms = (midnight_ms + hour * HOUR_MS for hour in hours)
@@ -63,5 +71,5 @@ def asked_period(words: str, span_s: int, now_ms: int, utc_offset_s: int) -> Per
         return f"{(at_ms - midnight_ms) // HOUR_MS % 24:02}:00 {day}"
 
     if until_ms >= now_ms or words.startswith("since "):
-        return Period(since_ms, now_ms, f"since {clock(since_ms)}")
-    return Period(since_ms, until_ms, f"between {clock(since_ms)} and {clock(until_ms)}")
+        return Period(since_ms, now_ms, f"since {clock(since_ms)}", utc_offset_s)
+    return Period(since_ms, until_ms, f"between {clock(since_ms)} and {clock(until_ms)}", utc_offset_s)

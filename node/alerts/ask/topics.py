@@ -63,6 +63,7 @@ class ChangeKind(enum.Enum):
     REMOVAL = "removals"
     SECRET = "secret changes"  # noqa: S105
     NODE = "node changes"
+    MOVE = "moves"
     OTHER = "other changes"
 
 

@@ -24,6 +24,7 @@ from node.alerts.ask.host_answers import node_problems
 from node.alerts.ask.job_answers import failed_jobs, is_job, job
 from node.alerts.ask.question_parser import Question, span_text
 from node.alerts.ask.topics import Topic
+from node.alerts.rule_engine import service_of
 from node.core.redaction import quotable
 from orca.model.alert import AlertRule
 from orca.model.allocation import Phase
@@ -299,8 +300,7 @@ def diagnose_cluster(question: Question, facts: Facts) -> list[Statement]:
         slowest = worst(series_of(facts, "latency_p95_s"))
         found += [] if slowest is None or slowest[0].service is None else latency(facts, slowest[0].service, span_s)
     elif question.topic is Topic.ERRORS:
-        most = worst(series_of(facts, "error_share"))
-        found += [] if most is None or most[0].service is None else errors(facts, most[0].service, span_s)
+        found += _failing_services(facts, span_s)
     elif question.topic is Topic.RESTARTS:
         ended = {one.service for one in facts.since(question.span(CHANGED_S)) if one.kind in _ENDS}
         for view in [one for one in facts.services if one.id in ended and not is_job(one)][:ALERTS_MAX]:
@@ -308,6 +308,23 @@ def diagnose_cluster(question: Question, facts: Facts) -> list[Statement]:
     if not found and question.topic in _NOTHING:
         found.append(state_statement(facts, _NOTHING[question.topic], "no data", "orca status"))
     return found + _cluster_problems(question, facts)
+
+
+def _failing_services(facts: Facts, span_s: int) -> list[Statement]:
+    """Name every service that returns errors. Its alert may be merged into that of its cause."""
+    alerts = [name for alert in facts.firing for name in (alert.id, *alert.stands_for)]
+    failing = [service_of(name) for name in alerts if name.startswith(f"{AlertRule.ERROR_SURGE.value}:")]
+    measured = sorted(series_of(facts, "error_share"), key=lambda series: -max(point.peak for point in series.points))
+    failing += [series.service for series in measured if is_current(facts, series) and newest(series).mean]
+
+    services = list(dict.fromkeys(filter(None, failing)))
+    found = []
+    if services:
+        text = f"The 5xx errors come from {listed([name_of(service) for service in services])}."
+        found.append(state_statement(facts, text, "alerts and error_share", "orca alerts"))
+    for service in services[:ALERTS_MAX] or [series.service for series in measured[:1] if series.service]:
+        found += errors(facts, service, span_s)
+    return found
 
 
 def _cluster_problems(question: Question, facts: Facts) -> list[Statement]:

@@ -11,7 +11,10 @@ replicas, listening sockets, limits, recent changes, and the same for the servic
    `attribution.py` decides whether a line concerns this service and time, or is only a guess.
 5. `change_causes.py` weighs the recent changes in the project against that result.
 6. `incident_grouping.py` and `host_incidents.py` merge the alerts of one incident into one.
-7. `summary_parts.py` and `timeline.py` describe it.
+7. `sightings.py`, `earlier_changes.py`, `headline.py` and `timeline.py` describe it.
+
+A cause that comes from the words of a log line is a *guess*. It may choose where to look next, and may hold back a
+rollback, but it reaches no headline and is the reason for no action.
 
 `driver.py` is the only source of diagnoses for the API, status, `orca ask` and notifications. It examines only the
 projects that the reader may see. Log lines are untrusted: they are redacted, quoted, and can only select among fixed

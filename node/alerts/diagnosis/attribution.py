@@ -1,7 +1,6 @@
-"""Decide whether a log line is tied to the service and the time of a failure. No I/O.
+"""Decide whether a log line concerns a service, its server or another client. No I/O.
 
-A server logs the mistakes of all its clients, and any program logs errors that break nothing. Such a line supports
-"probably" only if something connects it to this failure.
+A server logs the mistakes of all its clients. Such a line points to a service only if something connects the two.
 """
 
 import re
@@ -11,22 +10,15 @@ from typing import Final
 from msgspec.structs import replace
 
 from node.alerts.diagnosis.log_analysis import ERROR_WEIGHT, Line, is_exception
-from node.alerts.diagnosis.observations import AFTERMATH_MS, SLOW_RULES, Observation
+from node.alerts.diagnosis.observations import SLOW_RULES, Observation
 from node.alerts.diagnosis.server_limits import server_limit
 from orca.model.alert import CauseKind
-from orca.model.references.mentions import addresses_in, dependencies_of, serves, service_named
+from orca.model.references.mentions import addresses_in, dependencies_of, is_server_of, serves, service_named
 from orca.model.spec import ContainerImage, ServiceSpec
 
 _K = CauseKind
 OF_CLIENT: Final = frozenset({_K.AUTHENTICATION, _K.SCHEMA_MISMATCH, _K.CONNECTION_LIMIT, _K.INVALID_CONFIG})
 """Faults of a client that a running database logs."""
-_DELAYS: Final = frozenset(
-    {
-        *(_K.TIMEOUT, _K.LOCKED, _K.DEPENDENCY_UNREACHABLE, _K.UNKNOWN_HOST),
-        *(_K.CONNECTION_LIMIT, _K.OPEN_FILES_LIMIT, _K.PROCESS_LIMIT, _K.OUT_OF_MEMORY),
-    }
-)
-"""Faults that make requests wait. The others make them fail."""
 SERVER_ERROR: Final = re.compile(
     r"(?i)\b(?:error|status|returned|answered|code|http)\W{1,3}5\d\d\b|\b5\d\d (?:server error|bad gateway)"
 )
@@ -35,14 +27,6 @@ _OF_CALLS: Final = frozenset(
 )
 _QUOTED: Final = re.compile(r"""["']([\w-]+)["']""")
 _WORD: Final = re.compile(r"[\w-]+")
-
-
-def is_tied(seen: Observation, kind: CauseKind | None) -> bool:
-    """Return whether the service's best line began with its failure, still recurs, and fits its symptom."""
-    if seen.rule in SLOW_RULES and kind not in _DELAYS:
-        return False
-    has_stopped = not seen.failures and 0 < seen.logged_ms < seen.now_ms - AFTERMATH_MS
-    return not (has_stopped or any(one.is_background for one in seen.lines[:1]))
 
 
 def outside_error(seen: Observation, specs: Sequence[ServiceSpec]) -> str:
@@ -66,13 +50,16 @@ def outside_error(seen: Observation, specs: Sequence[ServiceSpec]) -> str:
     return ""
 
 
+def is_from_server(line: str, server: ServiceSpec) -> bool:
+    """Return whether a client's `line` reports what `server` responded."""
+    addresses = addresses_in(line)
+    is_named = any(service_named(address.host, [server]) for address in addresses)
+    is_at_port = any(address.is_numeric and serves(server, address.port) for address in addresses)
+    return is_named or is_at_port or is_server_of(line, server)
+
+
 def _may_serve(spec: ServiceSpec, port: int | None, client: Observation) -> bool:
     return serves(spec, port) or (not spec.ports and spec.id in client.dependencies)
-
-
-def is_only_client(line: str, client: Observation, server: Observation, specs: Sequence[ServiceSpec]) -> bool:
-    """Return whether the names that the server's `line` quotes fit `client` better than any other of `specs`."""
-    return _fit(line, client.spec) > _best_fit(line, _other_clients(server, client, specs))
 
 
 def as_seen_by(client: Observation, server: Observation, specs: Sequence[ServiceSpec]) -> Observation:

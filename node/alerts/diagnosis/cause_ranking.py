@@ -8,11 +8,9 @@ import msgspec
 
 from node.alerts.diagnosis.cause_catalog import OutputCause
 from node.alerts.diagnosis.log_analysis import ERROR_WEIGHT, NEW_WARNING_WEIGHT, SUSPECT_WEIGHT, Line
-from orca.model.alert import CauseKind, PossibleCause, RankedBy
+from orca.model.alert import CauseKind, PossibleCause
 
 CAUSES_MAX: Final = 2
-_TECHNICAL: Final = frozenset({CauseKind.APPLICATION_ERROR, CauseKind.DEPENDENCY_UNREACHABLE, CauseKind.TIMEOUT})
-"""The weak phrases of other causes, such as "table" or "invalid", are also everyday words of a running application."""
 
 
 class LogCauses(msgspec.Struct, frozen=True, kw_only=True):
@@ -22,7 +20,6 @@ class LogCauses(msgspec.Struct, frozen=True, kw_only=True):
     line: str = ""
     is_clear: bool = False
     is_error: bool = False
-    by: RankedBy = RankedBy.RULES
 
     @property
     def kind(self) -> CauseKind | None:
@@ -47,8 +44,7 @@ def log_causes(name: str, lines: Sequence[Line], *, has_exited: bool = False) ->
     matches = {one.cause.kind: one for one in reversed((*best.matches[:1], *others))}
     order = dict.fromkeys(one.cause.kind for one in (*best.matches[:1], *others))
     causes = tuple(_cause(matches[kind].cause, f"its log says “{matches[kind].sign}”", name) for kind in order)
-    is_explained = bool(best.matches) and (is_clear or has_exited or best.matches[0].cause.kind in _TECHNICAL)
-    if not is_explained and (best.matches or best.weight >= ERROR_WEIGHT or best.weight == NEW_WARNING_WEIGHT):
+    if not best.matches and (best.weight >= ERROR_WEIGHT or best.weight == NEW_WARNING_WEIGHT):
         # The causes of lesser lines must not be presented as the meaning of this one.
         unknown = PossibleCause(
             cause="it reports a problem", because="its log shows it", command=f"orca logs {name} --tail 50"
@@ -59,7 +55,6 @@ def log_causes(name: str, lines: Sequence[Line], *, has_exited: bool = False) ->
         line=best.text,
         is_clear=is_clear,
         is_error=is_clear or best.weight >= ERROR_WEIGHT,
-        by=RankedBy.WORDS if matches else RankedBy.RULES,
     )
 
 

@@ -8,7 +8,6 @@ from node.core.credential_masking import MASK
 from node.core.redaction import QUOTE_CHARACTERS_MAX, READ_CHARACTERS_MAX, Redact, quotable
 from orca.model.alert import AlertRule, CauseKind
 from orca.model.core_api_view import FieldChange, RevisionView
-from orca.model.incident_evidence import RecentChange
 from orca.model.references.mentions import addresses_in
 
 SHORT_VALUE_CHARACTERS: Final = 60
@@ -19,7 +18,6 @@ _INERT: Final = re.compile(
     r"stop_timeout_s|drain_timeout_s|source\.pull|source\.stop_signal)\b"
 )
 _PROGRAM: Final = re.compile(r"source\.(?:image|digest|module|command|entrypoint|args)$|(?:files|mounts)\..*content$")
-_CONFINEMENT: Final = re.compile(r"source\.(?:read_only|user|cap_drop|working_dir)|mounts\..*\.read_only")
 _LIMIT: Final = re.compile(r"^resources|ulimits|_bytes|timeout", re.IGNORECASE)
 _PROBES: Final = "^startup|^readiness|^liveness|^healthcheck"
 _ADDRESSES: Final = r"host|addr|ur[il]|dsn|(?<![a-z])port|bind|listen|endpoint|upstream|^network|^aliases|^internal"
@@ -68,14 +66,9 @@ def is_inert(field: FieldChange) -> bool:
     return _INERT.match(field.key) is not None
 
 
-def is_program(field: FieldChange | RecentChange) -> bool:
+def is_program(field: FieldChange) -> bool:
     """Return whether the field is the image, the command or a shipped file, which can change any behaviour."""
     return _PROGRAM.match(field.key) is not None
-
-
-def is_confinement(field: FieldChange) -> bool:
-    """Return whether the field limits what the program may do. Programs report such a refusal in any words."""
-    return _CONFINEMENT.match(field.key) is not None
 
 
 def raises_limit(field: FieldChange) -> bool:

@@ -7,19 +7,18 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from node.alerts.diagnosis.attribution import OF_CLIENT, SERVER_ERROR, is_only_client, outside_error
+from node.alerts.diagnosis.attribution import OF_CLIENT, SERVER_ERROR
 from node.alerts.diagnosis.cause_ranking import LogCauses, log_causes
-from node.alerts.diagnosis.changed_fields import governs, is_program
-from node.alerts.diagnosis.evidence import changed_ms, dependency_evidence, evidence_of, suspect_revision
-from node.alerts.diagnosis.host_causes import FOLLOW_MS
+from node.alerts.diagnosis.evidence import changed_ms, dependency_evidence, evidence_of
 from node.alerts.diagnosis.log_analysis import is_exception
 from node.alerts.diagnosis.observations import Observation
 from node.alerts.diagnosis.replica_causes import listener_causes
 from node.alerts.diagnosis.result import CONNECTION_ERRORS, SERVER_FAULTS, Diagnosis, Project, own_diagnosis
 from node.alerts.diagnosis.server_limits import ServerLimit, server_limit
-from orca.model.alert import AlertRule, CauseKind, PossibleCause, RankedBy
+from node.alerts.possible_causes import observed
+from orca.model.alert import AlertRule, CauseKind, PossibleCause
 from orca.model.ids import ServiceName, display_name, service_id
-from orca.model.references.mentions import Address, addresses_in, is_server_of, serves, service_named
+from orca.model.references.mentions import addresses_in, is_server_of, serves, service_named
 from orca.model.remedy import CauseFix, RemedyAction
 
 _K = CauseKind
@@ -28,11 +27,6 @@ _OF_SERVER: Final = re.compile(
     r"certificate has expired|cert_has_expired"
 )
 """What a client reports about the state of its server."""
-_NO_RESPONSE: Final = re.compile(r"(?i)socket|i/o timeout|read ?time|upstream|connecting")
-_OF_ALL_CLIENTS: Final = SERVER_FAULTS | {_K.OPEN_FILES_LIMIT, _K.PROCESS_LIMIT, _K.CPU_LIMIT}
-"""Faults of a running server that none of its clients escapes."""
-_OF_CONTRACT: Final = frozenset({_K.AUTHENTICATION, _K.CERTIFICATE, _K.SCHEMA_MISMATCH, _K.APPLICATION_ERROR, _K.OTHER})
-"""Errors that a client gets when its server changes."""
 
 
 class DependencyCheck:
@@ -61,9 +55,9 @@ class DependencyCheck:
         if logs.is_clear or (
             logs.kind is _K.APPLICATION_ERROR and not addresses_in(logs.line) and self._seen.has_exited
         ):
-            return self._changed_dependency() or self._failing_server()
+            return self._failing_server()
         found = self._first_failing(self._used, reads_logs=not self._seen.has_exited)
-        found = found or self._changed_dependency() or self._unknown_server_error(self._used)
+        found = found or self._unknown_server_error(self._used)
         return found or self._recovered(self._used) or self._failing_server()
 
     def _failing_server(self) -> Diagnosis | None:
@@ -81,7 +75,7 @@ class DependencyCheck:
             return self._server_error(used)
         because, command = f"{self._seen.name} logs them", f"orca logs {used.name} --tail 50"
         cause = PossibleCause(cause="it responds with errors", because=because, command=command)
-        return self._caused_by(used, replace(own_diagnosis(used, [cause]), line=logs.line, is_clear=False))
+        return self._caused_by(used, replace(own_diagnosis(used, [cause]), line=logs.line))
 
     def _server_limit(self, limit: ServerLimit) -> Diagnosis:
         """Blame the server that refuses work, which may be the service itself or outside the cluster."""
@@ -93,46 +87,12 @@ class DependencyCheck:
             servers = [one for one in (*self._used, seen) if is_server_of(limit.product, one.spec)]
         server = servers[0] if servers else seen
         text = f"{'it' if servers else 'its database'} {limit.state}"
-        is_new = seen.view.revision > 1 and changed_ms(seen) > max(changed_ms(server), seen.since_ms - FOLLOW_MS)
-        revision = suspect_revision(seen)
-        fields = revision.fields if revision is not None and is_new else ()
-        if limit.kind is _K.CONNECTION_LIMIT and any(is_program(it) or governs(it, [limit.kind]) for it in fields):
-            server, text = seen, f"its new revision holds too many connections, and its database {limit.state}"
         command = f"orca export {server.name}"
         cause = PossibleCause(cause=text, because="the server's error says so", command=command, kind=limit.kind)
+        cause = replace(cause, advice=limit.advice)
         found = own_diagnosis(server, [cause], logs if server is seen else None)
-        found = replace(found, line=logs.line, advice=limit.advice, by=RankedBy.WORDS)
+        found = replace(found, line=logs.line)
         return found if server is seen else self._caused_by(server, found)
-
-    def _has_just_changed(self, used: Observation) -> bool:
-        seen = self._seen
-        return used.view.revision > 1 and changed_ms(used) > max(changed_ms(seen), seen.since_ms - FOLLOW_MS)
-
-    def _changed_dependency(self, unreachable: Sequence[Observation] = ()) -> Diagnosis | None:
-        """Blame a dependency that changed just before the errors began, while the service did not."""
-        seen, logs = self._seen, self._logs
-        used = max(filter(self._has_just_changed, unreachable or self._used), key=changed_ms, default=None)
-        if used is None or (logs.is_clear and logs.kind not in _OF_CONTRACT and not unreachable):
-            return None
-        if logs.kind in CONNECTION_ERRORS:  # a server that rejects a client may also close the connection
-            reasons = (log_causes(seen.name, [one]) for one in seen.lines)
-            logs = next((one for one in reasons if one.is_clear and one.kind in _OF_CONTRACT), logs)
-        if (seen.rule is None and not logs.is_error) or outside_error(seen, self._project.specs):
-            return None
-        effect = f", and now rejects the credentials of {seen.name}" if logs.kind is _K.AUTHENTICATION else ""
-        cause = PossibleCause(
-            cause=f"it was changed just before{effect}",
-            because=f"{seen.name} itself did not change",
-            command=f"orca history {used.name}",
-            kind=logs.kind if logs.kind is not None and logs.is_clear else _K.OTHER,
-        )
-        found = replace(
-            own_diagnosis(used, [cause]),
-            line=logs.line,
-            is_clear=bool(effect),
-            advice=f"Adapt {seen.name} to the change",
-        )
-        return self._caused_by(used, found)
 
     def _unknown_server_error(self, candidates: Sequence[Observation]) -> Diagnosis | None:
         """Blame a dependency that logs a new error, if the service logs none or only passes one on."""
@@ -141,7 +101,7 @@ class DependencyCheck:
             is_named = any(service_named(one.host, [used.spec]) for one in addresses_in(line))
             is_passed_on = not self._logs.is_error or is_named or SERVER_ERROR.search(line)
             if is_passed_on and log_causes(used.name, used.lines).is_error and not used.is_shielded:
-                return self._logged_by(used, self._diagnosis_of(used))
+                return self._caused_by(used, self._diagnosis_of(used))
         return None
 
     def _recovered(self, candidates: Sequence[Observation]) -> Diagnosis | None:
@@ -152,8 +112,7 @@ class DependencyCheck:
             if is_back and seen.is_quiet_since(used.ready_ms):
                 if seen.rule is AlertRule.WORK_STALLED:
                     # The outage is over, but the thread that it ended does not come back.
-                    found = self._down(used, "was not available for a while", _restart(seen))
-                    return replace(found, advice="That is over, so resume the work")
+                    return self._down(used, "was not available", _restart(seen), "That is over, so resume the work")
                 found = self._down(used, "was not available", f"orca events --service {used.name}")
                 return replace(found, is_recovering=True)
         return None
@@ -167,7 +126,7 @@ class DependencyCheck:
         found = replace(own_diagnosis(used, [cause]), line=self._logs.line)
         # A database may lose data in a restart, and is more often slow than hung.
         if not (used.spec.mounts or is_server_of(self._logs.line, used.spec)):
-            found = replace(found, causes=(cause.fixed_by(_restart(used)),), advice="If it hangs, replace its replicas")
+            found = replace(found, causes=(cause.fixed_by(_restart(used)),))
         return self._caused_by(used, found)
 
     def _connection_error(self) -> Diagnosis | None:
@@ -180,15 +139,9 @@ class DependencyCheck:
             if found is None and len(candidates) == 1:
                 found = self._wrong_port(candidates[0], port)
             found = found or self._recovered(candidates) or self._unknown_server_error(self._used)
-            found = found or self._changed_dependency(exact if address else candidates)
-            if found is None and len(exact) == 1:
-                return self._unresponsive(exact[0])
-            if found is None and address is None and len(candidates) == 1 and _NO_RESPONSE.search(self._logs.line):
-                guess = self._unresponsive(candidates[0])  # or a server outside the cluster
-                return guess and replace(guess, is_clear=False)
-            return found
+            return self._unresponsive(exact[0]) if found is None and len(exact) == 1 else found
         if address.is_loopback:
-            return self._wrong_host(address)
+            return None
         named = service_named(address.host, [one.spec for one in self._used])
         if named is None:
             return self._unknown_host(address.host)
@@ -196,8 +149,7 @@ class DependencyCheck:
         if used.view.is_job and not used.spec.is_job:
             return self._down(used, "has exited, and has no restart policy", _restart(used))
         found = self._first_failing([used]) or self._wrong_port(used, address.port) or self._recovered([used])
-        found = found or self._failing_server() or self._changed_dependency([used])
-        return found or self._unresponsive(used) or self._with_state_of(used)
+        return found or self._failing_server() or self._unresponsive(used) or self._with_state_of(used)
 
     def _first_failing(self, candidates: Sequence[Observation], *, reads_logs: bool = True) -> Diagnosis | None:
         candidates = [one for one in candidates if not one.is_shielded]
@@ -213,28 +165,15 @@ class DependencyCheck:
                     return self._down(used, "has no ready replica", f"orca why {used.name}")
         for used in candidates if reads_logs else ():
             found = self._diagnosis_of(used)
-            if found.causes and found.is_clear:
+            if found.causes and (found.is_observed or log_causes(used.name, used.lines).is_clear or found.affected):
                 is_own = (
                     found.root == used.view.id and found.causes[0].kind in OF_CLIENT and not is_exception(found.line)
                 )
                 if not is_own or server_limit(found.line):
-                    return self._logged_by(used, found)
+                    return self._caused_by(used, found)
                 if found.line and not self._logs.is_clear and used.view.project == self._seen.view.project:
                     return self._client_error(used)
         return None
-
-    def _logged_by(self, used: Observation, found: Diagnosis) -> Diagnosis:
-        """Blame a dependency that runs. An error in its log may be that of any request, so alone it is a guess."""
-        line, logs = self._logs.line, self._logs
-        is_reported = logs.is_error and (
-            logs.kind in CONNECTION_ERRORS
-            or SERVER_ERROR.search(line)
-            or is_server_of(line, used.spec)
-            or any(service_named(one.host, [used.spec]) for one in addresses_in(line))
-        )
-        is_general = server_limit(found.line) or any(one.kind in _OF_ALL_CLIENTS for one in found.causes[:1])
-        is_guess = found.line and found.root == used.view.id and not (is_reported or is_general or used.rule)
-        return self._caused_by(used, replace(found, is_clear=False) if is_guess else found)
 
     def _wrong_port(self, used: Observation, port: int | None) -> Diagnosis | None:
         causes = [] if port is None else listener_causes(used, port)
@@ -243,34 +182,20 @@ class DependencyCheck:
         if causes[0].kind is _K.LOOPBACK_LISTENER or serves(used.spec, port):
             return self._caused_by(used, own_diagnosis(used, causes))
         ports = " and ".join(dict.fromkeys(str(one.port) for one in used.listeners))
-        if self._has_just_changed(used):
-            moved = replace(causes[0], cause=f"it now listens on port {ports} instead of {port}", kind=_K.WRONG_PORT)
+        if used.view.revision > 1 and changed_ms(used) > changed_ms(self._seen):
+            moved = replace(causes[0], cause=f"it listens on port {ports}, and not on {port}", kind=_K.WRONG_PORT)
             return self._caused_by(used, own_diagnosis(used, [moved]))
         state = (
             f"{used.name} listens on port {ports}" if used.view.project == self._seen.view.project else "it is closed"
         )
-        return self._misdirected(f"it connects to port {port}, but {state}", used)
-
-    def _wrong_host(self, address: Address) -> Diagnosis | None:
-        if any(one.port == address.port for one in self._seen.listeners):
-            return None
-        used = next((one for one in self._used if serves(one.spec, address.port)), None)
-        if used is None:
-            return None
-        is_sibling = used.view.project == self._seen.view.project
-        meant = f"the service {used.spec.name}" if is_sibling else "a service of another project"
-        return self._misdirected(f"it connects to {address.host} instead of {meant}", used)
+        text, command = f"it connects to port {port}, but {state}", f"orca export {self._seen.name}"
+        return self._with_state_of(used, [observed(text, "the sockets show it", command, _K.DEPENDENCY_UNREACHABLE)])
 
     def _unknown_host(self, host: str) -> Diagnosis | None:
         missing = service_id(self._seen.view.project, ServiceName(host))
         if missing in self._project.removed:
-            name = display_name(missing)
-            cause = PossibleCause(
-                cause=f"{name} was removed",
-                because=f"{self._seen.name} connects to it",
-                command=f"orca events --service {missing}",
-                kind=_K.DEPENDENCY_DOWN,
-            )
+            because, command = f"{self._seen.name} connects to it", f"orca events --service {missing}"
+            cause = observed(f"{display_name(missing)} was removed", because, command, _K.DEPENDENCY_DOWN)
             own = own_diagnosis(self._seen, (), self._logs)
             return Diagnosis(root=missing, causes=(cause,), evidence=own.evidence, affected=(self._seen.view.id,))
         if self._logs.kind is not _K.UNKNOWN_HOST:
@@ -279,11 +204,6 @@ class DependencyCheck:
         text = f"the host name {host} cannot be resolved"
         text += f", but a service is named {similar[0]}" if similar and similar[0] != host else ""
         return own_diagnosis(self._seen, [replace(self._logs.causes[0], cause=text)], self._logs)
-
-    def _misdirected(self, text: str, used: Observation) -> Diagnosis:
-        command = f"orca export {self._seen.name}"
-        cause = replace(self._logs.causes[0], cause=text, command=command)
-        return self._with_state_of(used, [replace(cause, kind=_K.DEPENDENCY_UNREACHABLE)])
 
     def _with_state_of(self, used: Observation, causes: Sequence[PossibleCause] = ()) -> Diagnosis:
         own = own_diagnosis(self._seen, causes or self._logs.causes, self._logs)
@@ -294,20 +214,18 @@ class DependencyCheck:
     def _server_error(self, used: Observation) -> Diagnosis:
         """Blame the database for what its client reports."""
         found = own_diagnosis(used, log_causes(used.name, self._seen.lines).causes[:1])
-        return self._caused_by(used, replace(found, line=self._logs.line, by=RankedBy.WORDS))
+        return self._caused_by(used, replace(found, line=self._logs.line))
 
     def _client_error(self, used: Observation) -> Diagnosis:
-        """Blame the service for what only its database reports. That is a guess unless the line names it."""
+        """Blame the service for what only its database reports."""
         logs = log_causes(self._seen.name, used.lines)
         own = own_diagnosis(self._seen, logs.causes[:1])
         evidence = (evidence_of(used, logs.line, None)[0], dependency_evidence(self._seen, used), *own.evidence)
-        is_clear = is_only_client(logs.line, self._seen, used, self._project.specs)
-        return replace(own, evidence=evidence, line=logs.line, by=RankedBy.WORDS, is_clear=is_clear)
+        return replace(own, evidence=evidence, line=logs.line)
 
-    def _down(self, used: Observation, state: str, step: CauseFix | str) -> Diagnosis:
+    def _down(self, used: Observation, state: str, step: CauseFix | str, advice: str = "") -> Diagnosis:
         """Blame a dependency that is or was down. `step` brings the work back, or is a command that shows more."""
-        because = f"{self._seen.name} uses it"
-        cause = PossibleCause(cause=f"{used.name} {state}", because=because, command="", kind=_K.DEPENDENCY_DOWN)
+        cause = observed(f"{used.name} {state}", f"{self._seen.name} uses it", "", _K.DEPENDENCY_DOWN, advice=advice)
         cause = cause.fixed_by(step) if isinstance(step, CauseFix) else replace(cause, command=step)
         return self._caused_by(used, Diagnosis(root=used.view.id, causes=(cause,)))
 

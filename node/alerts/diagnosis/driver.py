@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from consensus.state.update_queries import is_shut
 from node.alerts.diagnosis.collector import Collector
 from node.alerts.diagnosis.during_updates import is_part_of_update, undo_advice
+from node.alerts.diagnosis.headline import alert_headline, service_headline
 from node.alerts.diagnosis.history import DiagnosisHistory
 from node.alerts.diagnosis.host_faults import HostFault, host_faults
 from node.alerts.diagnosis.host_incidents import merge_by_host, with_fault
@@ -26,14 +27,13 @@ from node.alerts.diagnosis.incident_grouping import (
 from node.alerts.diagnosis.observations import TRAFFIC_RULES, Observation
 from node.alerts.diagnosis.result import Diagnosis, Project
 from node.alerts.diagnosis.root_cause import diagnose
-from node.alerts.diagnosis.summary_parts import alert_brief, service_brief, unread_note
 from node.alerts.diagnosis.timeline import timeline_of
+from node.alerts.log_message import message_of
 from node.alerts.service_interfaces import ServiceReads
 from orca.model.alert import (
     AlertState,
     AlertSummary,
     AlertView,
-    CauseRanking,
     DiagnosisReply,
     Evidence,
     EvidenceKind,
@@ -105,7 +105,7 @@ class Diagnoser:
         if not projects:
             self.history.note(firing)
         if not has_output:
-            firing = [replace(one, output=(), ranking=None) for one in firing]
+            firing = [replace(one, output=()) for one in firing]
         return (*firing, *(one for one in grouped if one.state is AlertState.RESOLVED))
 
     async def diagnose_resolved(self, alert: AlertView, situation: Situation) -> AlertView:
@@ -125,8 +125,7 @@ class Diagnoser:
             return DiagnosisReply(observation=at)
         if seen.view.rollout.is_way_back and not seen.failures:
             return DiagnosisReply(observation=at)  # it is down only while it goes back with another service
-        text = service_brief(service, None, found, ()).template + unread_note(found)
-        summary = AlertSummary(text=text, by=SummaryAuthor.TEMPLATE)
+        summary = AlertSummary(text=service_headline(service, found).text, by=SummaryAuthor.TEMPLATE)
         return DiagnosisReply(
             observation=at, summary=summary, causes=found.causes, evidence=found.evidence, root_service=found.root
         )
@@ -166,9 +165,11 @@ class Diagnoser:
         self, services: Sequence[ServiceId], alerts: Mapping[ServiceId, AlertView], situation: Situation
     ) -> _Findings:
         events: dict[ServiceId, list[NodeEvent]] = {}
+        events_by_project: dict[ProjectName, list[NodeEvent]] = {}
         for event in situation.events:
             if event.service is not None:
                 events.setdefault(event.service, []).append(event)
+                events_by_project.setdefault(split_service_id(event.service)[0], []).append(event)
         observed = await self._collector.observe(services, alerts, events, situation.now_ms, situation.projects)
         faults = host_faults(situation.alerts, situation.events, self._collector.cluster.hosts(situation.now_ms))
         traffic = await self._read_traffic(tuple(alerts.values()), situation.now_ms)
@@ -191,6 +192,7 @@ class Diagnoser:
                     faults=faults,
                     changed=changed,
                     request_times=request_times,
+                    events=events_by_project.get(name, ()),
                 )
             diagnoses[service] = diagnose(service, projects[name])
             await trio.lowlevel.checkpoint()
@@ -198,21 +200,20 @@ class Diagnoser:
 
 
 def _completed(alert: AlertView, diagnosis: Diagnosis | None, found: _Findings) -> AlertView:
-    """Add the template summary, the timeline and the log output."""
+    """Add the headline, the timeline and the log output."""
     blamed = None if diagnosis is None else diagnosis.fault
     faults = [one for one in found.faults if one is blamed or one.alert in (alert.id, *alert.stands_for)]
     seen = None if alert.service is None or diagnosis is None else found.observed[alert.service]
-    brief = alert_brief(alert, diagnosis)
-    text = brief.template + unread_note(diagnosis)
+    headline = alert_headline(alert, diagnosis)
+    error = "" if diagnosis is None else message_of(diagnosis.line or diagnosis.start_error)
     return replace(
         alert,
-        next_step=f"{brief.next_step}.",
-        failure=brief.log or next(iter(alert.quotes), ""),
+        next_step=headline.next_step,
+        failure=error or next(iter(alert.quotes), ""),
         evidence=_with_measurements(alert),
-        summary=AlertSummary(text=text, by=SummaryAuthor.TEMPLATE),
+        summary=AlertSummary(text=headline.text, by=SummaryAuthor.TEMPLATE),
         timeline=timeline_of(alert, found.alerts, faults, found.observed, found.events),
         output=() if seen is None else tuple(one.text for one in seen.lines),
-        ranking=None if diagnosis is None else CauseRanking(by=diagnosis.by),
     )
 
 

@@ -75,7 +75,6 @@ def with_kept_diagnosis(alert: AlertView, kept: Sequence[AlertView]) -> AlertVie
     return replace(
         alert,
         summary=replace(best.summary, is_pending=False),
-        prose=best.prose,
         causes=best.causes,
         evidence=best.evidence,
         root_service=best.root_service,
@@ -85,16 +84,15 @@ def with_kept_diagnosis(alert: AlertView, kept: Sequence[AlertView]) -> AlertVie
         changes=best.changes,
         failure=best.failure,
         output=best.output,
-        ranking=best.ranking,
     )
 
 
 def _worth(alert: AlertView) -> tuple[int, ...]:
     is_known = any(one.kind is not CauseKind.OTHER for one in alert.causes[:1])
-    is_written = alert.prose is not None and bool(alert.prose.text)
     size = len(alert.affected) + len(alert.stands_for)
     has_all_logs = not any(item.is_gap for item in alert.evidence)
-    return is_known, bool(alert.root_node), size, not alert.is_recovering, has_all_logs, len(alert.evidence), is_written
+    clarity = (alert.observed_cause is not None, is_known, bool(alert.root_node))
+    return *clarity, size, not alert.is_recovering, has_all_logs, len(alert.evidence)
 
 
 def _load(path: Path) -> tuple[AlertView, ...]:

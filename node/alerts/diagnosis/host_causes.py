@@ -77,7 +77,7 @@ def _follows(seen: Observation, fault: HostFault) -> bool:
 
 
 def _was_moved(seen: Observation, fault: HostFault) -> bool:
-    """Return whether it got a new replica just after the fault, without a deploy."""
-    return seen.view.rollout.started_at_ms < fault.since_ms and any(
+    """Return whether it got a new replica just after the fault. A deploy explains that, except during a takeover."""
+    return (seen.spec.fails_over or seen.view.rollout.started_at_ms < fault.since_ms) and any(
         -LEAD_MS // 10 <= one.created_at_ms - fault.since_ms <= FOLLOW_MS for one in seen.view.allocations
     )

@@ -6,6 +6,7 @@ from typing import Final
 
 import msgspec
 
+from node.alerts.possible_causes import observed
 from node.monitoring.alert_rules import SPECS
 from node.monitoring.alert_rules.cluster import TUNNEL_DOWN, TUNNEL_UNDERSIZED
 from orca.model.alert import AlertView, CauseKind, PossibleCause
@@ -59,7 +60,7 @@ class HostFault(msgspec.Struct, frozen=True, kw_only=True):
     def cause(self) -> PossibleCause:
         """The fault as the cause of a service's failure."""
         command = "orca nodes" if self.kind is _K.NODE_DOWN else "orca doctor"
-        return PossibleCause(cause=self.text, because="the service depends on it", command=command, kind=self.kind)
+        return observed(self.text, "the service depends on it", command, self.kind)
 
     @property
     def stops_replicas(self) -> bool:
@@ -97,7 +98,8 @@ def specific_cause(fault: HostFault, now_ms: int) -> PossibleCause | None:
     elif fault.kind is _K.NODE_DOWN and fault.until_ms is None and host.has_tunnel:
         if now_ms - fault.since_ms < PROBED_MS:
             return None
-        cause, because = "its Orca daemon is stopped, hung or cut off, while the host is up", "its tunnel responds"
+        cause = "its Orca daemon is stopped, hung or cut off, while the host is up"
+        return observed(cause, "its tunnel responds", "orca doctor", fault.kind)
     else:
         return None
     return PossibleCause(cause=cause, because=because, command="orca doctor", kind=fault.kind)

@@ -9,10 +9,11 @@ from node.alerts.diagnosis.host_causes import LEAD_MS
 from node.alerts.diagnosis.host_faults import HostFault, specific_cause
 from node.alerts.diagnosis.incident_grouping import absorbing, in_order
 from node.alerts.diagnosis.result import Diagnosis
-from node.alerts.summaries.brief import listed
+from node.alerts.possible_causes import observed
+from node.alerts.templates import listed
 from node.monitoring.alert_rules import SPECS
 from node.monitoring.alert_rules.spec import SubjectKind
-from orca.model.alert import AlertRule, AlertState, AlertView, CauseKind, Evidence, EvidenceKind, PossibleCause
+from orca.model.alert import AlertRule, AlertState, AlertView, CauseKind, Evidence, EvidenceKind
 from orca.model.event import Severity
 from orca.model.ids import ServiceId, display_name
 
@@ -94,6 +95,5 @@ def _with_lost_voters(alert: AlertView, faults: Sequence[HostFault], kept: dict[
         if one.alert in kept:
             alert = absorbing(alert, kept.pop(one.alert))
     names = listed(sorted(one.host.name for one in lost), at_most=len(lost))
-    text = f"the voters {names} are unreachable"
-    cause = PossibleCause(cause=text, because="gossip reports it", command="orca quorum", kind=CauseKind.NODE_DOWN)
+    cause = observed(f"the voters {names} are unreachable", "gossip reports it", "orca quorum", CauseKind.NODE_DOWN)
     return replace(alert, root_node=lost[0].host.name, causes=(cause,))

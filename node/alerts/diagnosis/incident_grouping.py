@@ -6,6 +6,7 @@ from typing import Final
 import msgspec
 
 from node.alerts.diagnosis.result import Diagnosis
+from node.alerts.log_message import message_of, stable_text
 from node.alerts.possible_causes import CAUSES_MAX
 from node.alerts.rule_engine import service_of
 from node.monitoring.alert_rules import RULES
@@ -63,7 +64,12 @@ def merge_by_root(alerts: Sequence[AlertView], diagnoses: Mapping[ServiceId, Dia
     leading: dict[object, str] = {}
     for service in sorted(current, key=rank):
         alert, diagnosis = current[service], diagnoses[service]
-        first = kept[leading.setdefault(diagnosis.fault or diagnosis.root, alert.id)]
+        # Services of a project that begin to log the same error have one cause, even if Orca does not know it.
+        origins: list[object] = [diagnosis.fault or diagnosis.root]
+        if diagnosis.line and not diagnosis.is_observed:
+            origins.append((alert.projects, stable_text(message_of(diagnosis.line))))
+        first = kept[next((leading[origin] for origin in origins if origin in leading), alert.id)]
+        leading = dict.fromkeys(origins, first.id) | leading
         if first.id != alert.id:
             kept[first.id] = absorbing(first, kept.pop(alert.id))
     return in_order(kept.values())
@@ -84,14 +90,12 @@ def absorbing(incident: AlertView, other: AlertView) -> AlertView:
 
 
 def with_diagnosis(alert: AlertView, diagnosis: Diagnosis) -> AlertView:
-    """Put the diagnosed causes before those of the alert's rule, which a clear diagnosis replaces."""
-    causes = list(diagnosis.causes)
+    """Put the diagnosed causes before those of the alert's rule, which an observation or a log line replaces."""
+    causes = causes_for(alert.service, diagnosis)
     fault = diagnosis.fault
     # The ID of a run's alert names its scheduled service.
     root = service_of(alert.id) or diagnosis.root if diagnosis.root == alert.service else diagnosis.root
-    if diagnosis.root != alert.service and fault is None and not diagnosis.is_of_neighbour:
-        causes = [_of_dependency(one, display_name(diagnosis.root)) for one in causes]
-    if not (causes and diagnosis.is_clear):
+    if not (diagnosis.is_observed or (causes and diagnosis.line)):
         causes += alert.causes
     unique: dict[str, PossibleCause] = {}
     for one in causes:
@@ -108,10 +112,15 @@ def with_diagnosis(alert: AlertView, diagnosis: Diagnosis) -> AlertView:
     )
 
 
-def _of_dependency(cause: PossibleCause, name: str) -> PossibleCause:
-    if cause.kind is CauseKind.DEPENDENCY_DOWN:
-        return cause
-    return msgspec.structs.replace(cause, cause=f"{name} is failing: {cause.cause}")
+def causes_for(service: ServiceId | None, diagnosis: Diagnosis) -> list[PossibleCause]:
+    """Return the causes as those of `service`. In the ones of a dependency, "it" would mean the wrong service."""
+    if diagnosis.root == service or diagnosis.fault is not None:
+        return list(diagnosis.causes)
+    prefix = f"{display_name(diagnosis.root)} is failing: "
+    return [
+        cause if cause.kind is CauseKind.DEPENDENCY_DOWN else msgspec.structs.replace(cause, cause=prefix + cause.cause)
+        for cause in diagnosis.causes
+    ]
 
 
 def _including(alert: AlertView, other: AlertView) -> AlertView:

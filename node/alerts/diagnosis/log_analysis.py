@@ -93,7 +93,7 @@ _NUMBERS: Final = re.compile(r"\b[0-9a-f]{8,}\b|\d+")
 
 
 class CauseMatch(msgspec.Struct, frozen=True, kw_only=True):
-    """A cause that a line matches. `sign` is the matching text."""
+    """A cause that a line matches. `sign` is the matching text. Only an unknown exception is not `is_strong`."""
 
     cause: OutputCause
     sign: str
@@ -205,7 +205,7 @@ def _is_remark(text: str, weight: float) -> bool:
     """Return whether a line neither is marked as an error, nor complains of a known one. Those may end a run."""
     if weight <= SUSPECT_WEIGHT:
         return True
-    return weight <= ERROR_WEIGHT and not any(one.is_strong for one in _matches(text))
+    return weight <= ERROR_WEIGHT and not _matches(text)
 
 
 def _is_dictionary_lookup(text: str, before: Sequence[str]) -> bool:
@@ -219,7 +219,7 @@ def _bonus(matches: Sequence[CauseMatch]) -> float:
         return 1.0
     if matches[0].cause.kind is CauseKind.APPLICATION_ERROR:
         return 1.3  # lower, because a general exception often wraps a specific one
-    return 1.5 if matches[0].is_strong else 1.1
+    return 1.5
 
 
 def _weight(text: str) -> float:
@@ -242,23 +242,16 @@ def _matches(text: str) -> tuple[CauseMatch, ...]:
     """Return the causes that `text` matches. Longer phrases are more specific, and any cause is more than a bug."""
     found = []
     for cause in CATALOG:
-        strong = _pattern(cause.strong, is_strong=True).findall(text)
-        weak = _pattern(cause.weak, is_strong=False).findall(text) if cause.weak else []
-        if signs := strong or weak:
-            rank = (
-                bool(strong),
-                cause.kind is not CauseKind.APPLICATION_ERROR,
-                cause.kind in _SPECIFIC,
-                sum(map(len, dict.fromkeys((*strong, *weak)))),
-            )
-            found.append((rank, CauseMatch(cause=cause, sign=max(signs, key=len), is_strong=bool(strong))))
+        if signs := _pattern(cause.phrases).findall(text):
+            rank = (cause.kind is not CauseKind.APPLICATION_ERROR, cause.kind in _SPECIFIC, sum(map(len, set(signs))))
+            found.append((rank, CauseMatch(cause=cause, sign=max(signs, key=len), is_strong=True)))
     return tuple(match for _, match in sorted(found, key=lambda one: one[0], reverse=True))
 
 
 @functools.cache
-def _pattern(phrases: tuple[str, ...], *, is_strong: bool) -> re.Pattern[str]:
-    """Match `phrases` as whole tokens. A weak phrase does not count as part of a path or a dotted name either."""
-    before, after = (r"(?<!\w)", r"(?!\w)") if is_strong else (r"(?<![\w/.-])", r"(?![\w/-]|\.\w)")
+def _pattern(phrases: tuple[str, ...]) -> re.Pattern[str]:
+    """Match `phrases` as whole tokens."""
+    before, after = r"(?<!\w)", r"(?!\w)"
     parts = []
     for phrase in sorted(phrases, key=len, reverse=True):
         body = (

@@ -4,25 +4,21 @@ import re
 from collections import Counter
 from typing import Final
 
-from node.alerts.diagnosis.evidence import recent_secrets, suspect_revision
 from node.alerts.diagnosis.observations import STARVED_RULES, Observation
-from node.alerts.possible_causes import exit_code_causes, start_error_causes
+from node.alerts.possible_causes import exit_code_causes, observed, start_error_causes
 from node.core.event_identity import OOM_KILL, failure_reason, is_out_of_memory
 from orca.model.alert import AlertRule, CauseKind, PossibleCause
 from orca.model.event import EventKind, NodeEvent
 from orca.model.units import format_bytes, format_cpu
 
-WORKED_MS: Final = 20_000
-_OF_PARSER: Final = re.compile(r"(?i)(?<!config)pars|decode|unexpected token")
 _NEAR: Final = 0.9
 _REFUSED: Final = re.compile(r"(?:port |GET :)(\d+)\S*: Connection refused")
 _REJECTED: Final = re.compile(r"HTTP (40[0-5]) from :\d+(\S*?);?(?:\s|$)")
-_INVALID: Final = re.compile(r"(?i)invalid|unknown|not a valid|could not convert|cannot parse|ValueError")
 _NO_COMMAND: Final = re.compile(r"exit code 12[67]\b|executable file not found")
 
 
 def start_causes(seen: Observation) -> list[PossibleCause]:
-    """Return the causes that are certain, because the program never ran or the kernel killed it."""
+    """Return the causes that outrank any log line, because the program never ran or the kernel killed it."""
     last = seen.failures[-1] if seen.failures else None
     if last is not None and last.kind is EventKind.ALLOCATION_START_FAILED:
         # Even an unfamiliar error says more than the logs, which are those of other replicas.
@@ -39,7 +35,7 @@ def start_causes(seen: Observation) -> list[PossibleCause]:
         )
         cause += ", and the kernel killed a child process" if is_child else ""
         command = f"orca stats {seen.name} --since 1h"
-        return [PossibleCause(cause=cause, because="it was OOM-killed", command=command, kind=CauseKind.OUT_OF_MEMORY)]
+        return [observed(cause, "it was OOM-killed", command, CauseKind.OUT_OF_MEMORY)]
     return []
 
 
@@ -78,42 +74,20 @@ def listener_causes(seen: Observation, port: int) -> list[PossibleCause]:
     return [_in_spec(seen, CauseKind.WRONG_PORT, cause, because)]
 
 
-def setting_causes(seen: Observation, line: str) -> list[PossibleCause]:
-    """Return the environment variable whose value an unspecific error quotes, as in `invalid literal: '30s'`."""
-    return [
-        _in_spec(seen, CauseKind.INVALID_CONFIG, f"the value of {key} is invalid", "its log quotes that value")
-        for key, value in seen.spec.env.items()
-        if value and _INVALID.search(line) and (f"'{value}'" in line or f'"{value}"' in line)
-    ][:1]
-
-
-def input_causes(seen: Observation) -> list[PossibleCause]:
-    """Blame the input for a parse error in a process that has long since read its unchanged configuration."""
-    has_worked = 0 < seen.ready_ms <= seen.first_logged_ms - WORKED_MS
-    is_of_parser = has_worked and any(_OF_PARSER.search(match.sign) for match in seen.lines[0].matches[:1])
-    if not is_of_parser or seen.failures or suspect_revision(seen) or recent_secrets(seen):
-        return []
-    cause, because = "it received data that it cannot parse", "it had worked with the same configuration"
-    command = f"orca logs {seen.name} --tail 50"
-    return [PossibleCause(cause=cause, because=because, command=command, kind=CauseKind.APPLICATION_ERROR)]
-
-
 def limit_causes(seen: Observation) -> list[PossibleCause]:
     """Return the limits that a running replica has reached."""
     limits, found = seen.spec.resources, []
     command = f"orca stats {seen.name} --since 1h"
     if limits.pids_max and any(one.processes >= limits.pids_max * _NEAR for one in seen.stats):
         cause = f"it reached its limit of {limits.pids_max} processes"
-        found.append(
-            PossibleCause(cause=cause, because="it was measured", command=command, kind=CauseKind.PROCESS_LIMIT)
-        )
+        found.append(observed(cause, "it was measured", command, CauseKind.PROCESS_LIMIT))
     if (
         (seen.rule is None or seen.rule in STARVED_RULES)
         and limits.cpu_milli
         and any(one.cpu_milli >= limits.cpu_milli * _NEAR for one in seen.stats)
     ):
         cause = f"it is throttled at its CPU limit of {format_cpu(limits.cpu_milli)} cores"
-        found.append(PossibleCause(cause=cause, because="it was measured", command=command, kind=CauseKind.CPU_LIMIT))
+        found.append(observed(cause, "it was measured", command, CauseKind.CPU_LIMIT))
     return found
 
 
@@ -128,4 +102,4 @@ def _last(seen: Observation, kind: EventKind) -> NodeEvent | None:
 
 
 def _in_spec(seen: Observation, kind: CauseKind, cause: str, because: str) -> PossibleCause:
-    return PossibleCause(cause=cause, because=because, command=f"orca export {seen.name}", kind=kind)
+    return observed(cause, because, f"orca export {seen.name}", kind)

@@ -4,8 +4,9 @@ from typing import Final
 
 from node.alerts.diagnosis.observations import Observation
 from node.alerts.diagnosis.result import Diagnosis
+from node.alerts.possible_causes import observed
 from node.core.redaction import quotable
-from orca.model.alert import AlertRule, CauseKind, Evidence, EvidenceKind, PossibleCause
+from orca.model.alert import AlertRule, CauseKind, Evidence, EvidenceKind
 from orca.model.failover import HoldDelay
 
 _SYMPTOMS: Final = frozenset({AlertRule.ERROR_SURGE, AlertRule.SLOW_ANSWERS})
@@ -40,12 +41,8 @@ def replication_diagnosis(seen: Observation) -> Diagnosis | None:
     else:
         return None
 
-    cause = PossibleCause(
-        cause=text,
-        because="the project's failover status shows it",
-        command=f"orca status {seen.name}",
-        kind=CauseKind.REPLICATION,
-    )
+    because = "the project's failover status shows it"
+    cause = observed(text, because, f"orca status {seen.name}", CauseKind.REPLICATION, advice=advice)
     detail = view.delay_problem or view.problem or view.change or f"the owner {view.owner_name} is not ready"
     evidence = Evidence(kind=EvidenceKind.RUNTIME, text=quotable(f"project {view.project}: {detail}"))
-    return Diagnosis(root=seen.view.id, causes=(cause,), evidence=(evidence,), advice=advice)
+    return Diagnosis(root=seen.view.id, causes=(cause,), evidence=(evidence,))

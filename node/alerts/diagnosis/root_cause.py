@@ -5,39 +5,35 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from node.alerts.diagnosis.attribution import SERVER_ERROR, as_seen_by, is_tied, outside_error
+from node.alerts.diagnosis.attribution import as_seen_by, outside_error
 from node.alerts.diagnosis.cause_ranking import LogCauses, log_causes
-from node.alerts.diagnosis.change_causes import with_changes
+from node.alerts.diagnosis.change_causes import ending_revision, with_changes
 from node.alerts.diagnosis.dependency_causes import DependencyCheck
-from node.alerts.diagnosis.evidence import start_error
+from node.alerts.diagnosis.earlier_changes import earlier_changes
+from node.alerts.diagnosis.evidence import log_evidence, start_error
 from node.alerts.diagnosis.host_causes import disturbing_fault, exhausted_host, stranding_fault
 from node.alerts.diagnosis.host_faults import HostFault
-from node.alerts.diagnosis.log_analysis import Line, informative_lines, is_exception
-from node.alerts.diagnosis.new_messages import with_new_messages
+from node.alerts.diagnosis.log_analysis import Line
 from node.alerts.diagnosis.observations import SLOW_RULES, STARVED_RULES, Observation
 from node.alerts.diagnosis.replica_causes import (
     check_causes,
     exit_causes,
-    input_causes,
     limit_causes,
-    setting_causes,
     start_causes,
 )
 from node.alerts.diagnosis.replication_causes import replication_diagnosis
 from node.alerts.diagnosis.result import CONNECTION_ERRORS, Diagnosis, Project, own_diagnosis
 from node.alerts.diagnosis.server_limits import server_limit
-from node.alerts.possible_causes import usual_causes
-from node.alerts.summaries.brief import listed
+from node.alerts.diagnosis.sightings import quoted_lines, sightings_of
+from node.alerts.possible_causes import observed, usual_causes
 from node.core.redaction import quotable
 from orca.model.alert import AlertRule, CauseKind, Evidence, EvidenceKind, PossibleCause
 from orca.model.ids import ServiceId
-from orca.model.references.mentions import addresses_in, is_server_of, outside_hosts
 from orca.model.remedy import CauseFix, RemedyAction
 
 CHAIN_MAX: Final = 6
 LAST_LINES: Final = 3
 _K = CauseKind
-_ONLY_OF_CALLS: Final = frozenset({_K.DEPENDENCY_UNREACHABLE, _K.UNKNOWN_HOST, _K.AUTHENTICATION, _K.CERTIFICATE})
 _Done = dict[tuple[ServiceId, tuple[Line, ...]], Diagnosis]
 """The diagnosis of each service, for the lines of its log that concern a client."""
 
@@ -46,48 +42,52 @@ def diagnose(service: ServiceId, project: Project) -> Diagnosis:
     """Diagnose an observed service."""
     seen = project.observed[service]
     found = _diagnose(as_seen_by(seen, seen, project.specs), project, (), {})
-    if found.fault is not None:
-        return found
+
     # Readers of this alert may have no access to other projects.
-    used = (project.observed[one] for one in seen.dependencies if one in project.observed)
-    involved = [seen, *(one for one in used if one.view.project == seen.view.project)]
-    found = _with_busy_host(found, seen, involved)
-    found = with_new_messages(found, seen, involved[1:])
+    used = [project.observed[other] for other in seen.dependencies if other in project.observed]
+    involved = [seen, *(as_seen_by(seen, other, project.specs) for other in used if _is_beside(other, seen))]
+    involved += [project.observed[other] for other in (found.root, *found.affected) if other in project.observed]
+    involved = list({other.view.id: other for other in involved}.values())
+    if found.fault is not None:
+        return _with_sightings(found, involved)
+
     found = with_changes(found, seen, project)
-    return _with_unread_logs(found, involved)
+    if (cure := ending_revision(found, seen, project)) is not None:
+        sighting = f"No request has failed since revision {cure.view.revision} of {cure.name} took over."
+        return Diagnosis(root=service, causes=(), is_recovering=True, sightings=(sighting,))
+    found = replace(found, earlier_changes=tuple(earlier_changes(seen, found.changes, project)))
+    return _with_sightings(found, involved)
 
 
-def _with_busy_host(found: Diagnosis, seen: Observation, involved: Sequence[Observation]) -> Diagnosis:
-    """Add a saturated CPU as evidence, and as a guess for a slow service, which may also wait for something else."""
-    busy = next((one for one in involved if one.busy_hosts), None)
-    if busy is None or seen.rule not in STARVED_RULES or seen.has_exited:
-        return found
-    host = busy.busy_hosts[0]
-    text = f"{busy.name} runs on node {host}, whose CPU was saturated in the last minute"
-    found = replace(found, evidence=(*found.evidence, Evidence(kind=EvidenceKind.LIMIT, text=text)))
-    if seen.rule not in SLOW_RULES or (found.causes and found.is_clear):
-        return found
-    # It has no kind, so that notifications still wait for a better cause, and do not follow the load up and down.
-    command = "orca stats --since 1h --nodes"
-    cause = PossibleCause(cause=f"the CPU of node {host} is saturated", because="it was measured", command=command)
-    if found.root != seen.view.id:
-        return replace(found, causes=(*found.causes, cause))
-    advice = f"Find what keeps {host} busy, or move services away"
-    return replace(found, causes=(cause, *found.causes), line="", advice=advice, is_clear=False)
+def _is_beside(seen: Observation, other: Observation) -> bool:
+    return seen.view.project == other.view.project
 
 
-def _with_unread_logs(found: Diagnosis, involved: Sequence[Observation]) -> Diagnosis:
-    unread = [one for one in involved if one.log_problem]
-    texts = (f"the logs of {one.name} could not be read: {one.log_problem}" for one in unread)
-    evidence = (*found.evidence, *(Evidence(kind=EvidenceKind.RUNTIME, text=text, is_gap=True) for text in texts))
-    return replace(found, evidence=evidence, unread=tuple(one.name for one in unread))
+def _with_sightings(found: Diagnosis, involved: Sequence[Observation]) -> Diagnosis:
+    """Add what the headline says about `involved`, and the evidence for it."""
+    lines = quoted_lines(found, involved)
+    evidence = [*found.evidence, *(log_evidence(seen.name, line.text) for seen, line in lines)]
+    for seen in involved:
+        if seen.busy_hosts and involved[0].rule in STARVED_RULES:
+            text = f"{seen.name} runs on node {seen.busy_hosts[0]}, whose CPU was saturated in the last minute"
+            evidence.append(Evidence(kind=EvidenceKind.LIMIT, text=text))
+        if seen.log_problem and found.fault is None:
+            text = f"the logs of {seen.name} could not be read: {seen.log_problem}"
+            evidence.append(Evidence(kind=EvidenceKind.RUNTIME, text=text, is_gap=True))
+    return replace(
+        found,
+        line=lines[0][1].text if lines else found.line,
+        evidence=tuple(dict.fromkeys(evidence)),
+        sightings=tuple(sightings_of(found, involved, lines)),
+    )
 
 
 def _diagnose(seen: Observation, project: Project, path: tuple[ServiceId, ...], done: _Done) -> Diagnosis:
     """`path` led to `seen` and cannot be blamed in turn. `done` ensures that each service is examined once."""
     service = seen.view.id
     if seen.rule is AlertRule.VOLUME_LOST:
-        return Diagnosis(root=service, causes=tuple(usual_causes(seen.rule, seen.name)), advice="Restore its data")
+        lost = observed("its data is missing", "no node has the volume", "orca backup ls", advice="Restore it")
+        return Diagnosis(root=service, causes=(lost, *usual_causes(seen.rule, seen.name)))
     if (fault := stranding_fault(seen, project.faults)) is not None:
         # What its replicas logged and how they exited is a result of the fault, and would mislead.
         return _of_host(Diagnosis(root=service, causes=()), fault)
@@ -95,8 +95,8 @@ def _diagnose(seen: Observation, project: Project, path: tuple[ServiceId, ...], 
     # An orderly shutdown has alarming words too, so only a known error at its very end outranks the exit.
     last_lines = [line for line in seen.lines[:1] if line.index >= -LAST_LINES]
     if seen.rule is AlertRule.SERVER_EXITED and not log_causes(seen.name, last_lines).is_clear:
-        cause = usual_causes(seen.rule, seen.name)[0].fixed_by(CauseFix(action=RemedyAction.RESTART, service=service))
-        return replace(own_diagnosis(seen, [cause]), advice="Bring it back", is_clear=False)
+        cause = observed("it lacks `restart: always`", "its exit code is 0", "", advice="Bring it back")
+        return own_diagnosis(seen, [cause.fixed_by(CauseFix(action=RemedyAction.RESTART, service=service))])
 
     replication = replication_diagnosis(seen)
     if replication is None:
@@ -120,7 +120,7 @@ def _diagnose_with_hosts(seen: Observation, project: Project, path: tuple[Servic
     fault = None
     if kind is _K.DISK_FULL or (kind is _K.OUT_OF_MEMORY and not server_limit(found.line)):
         fault = exhausted_host(root, kind, project.faults)
-    elif kind in CONNECTION_ERRORS or found.is_recovering or not (found.is_clear or found.line):
+    elif kind in CONNECTION_ERRORS or found.is_recovering or not (found.is_observed or found.line or found.start_error):
         used = [project.observed[one] for one in seen.dependencies if one in project.observed]
         fault = disturbing_fault(seen, used, project.faults)
     is_outlasted = fault is not None and fault.until_ms is not None and seen.rule is AlertRule.WORK_STALLED
@@ -133,8 +133,6 @@ def _of_host(found: Diagnosis, fault: HostFault) -> Diagnosis:
         causes=(fault.cause,),
         evidence=tuple(one for one in found.evidence if one.kind is EvidenceKind.LOG),
         fault=fault,
-        advice="",
-        is_clear=True,
         is_recovering=fault.until_ms is not None,
     )
 
@@ -142,59 +140,27 @@ def _of_host(found: Diagnosis, fault: HostFault) -> Diagnosis:
 def _diagnose_service(seen: Observation, project: Project, path: tuple[ServiceId, ...], done: _Done) -> Diagnosis:
     if seen.rule is AlertRule.SERVICE_BLOCKED:
         because = quotable(seen.view.blocked) or "the scheduler found none"
-        return own_diagnosis(
-            seen, [PossibleCause(cause="no node can run it", because=because, command=f"orca why {seen.name}")]
-        )
+        return own_diagnosis(seen, [observed("no node can run it", because, f"orca why {seen.name}")])
     if certain := start_causes(seen):
         return replace(own_diagnosis(seen, certain), start_error=start_error(seen))
     logs = log_causes(seen.name, seen.lines, has_exited=seen.has_exited)
     unreachable = [] if logs.kind in CONNECTION_ERRORS and logs.is_clear else check_causes(seen)
     if unreachable:
         return own_diagnosis(seen, [*unreachable, *logs.causes[: logs.is_clear]])
-    if logs.kind in {None, _K.APPLICATION_ERROR, _K.INVALID_CONFIG} and (setting := setting_causes(seen, logs.line)):
-        return own_diagnosis(seen, setting, logs)
-    blamed = _blame_dependency(seen, logs, project, (*path, seen.view.id), done)
-    limits, exits = limit_causes(seen), exit_causes(seen)
+
+    limits = limit_causes(seen)
     if seen.rule is AlertRule.ERROR_SURGE and logs.is_error and logs.kind is not _K.TIMEOUT:
-        limits = [one for one in limits if one.kind is not _K.CPU_LIMIT]  # throttling causes no other errors
-    if blamed is not None and (blamed.is_clear or not limits):
+        limits = [limit for limit in limits if limit.kind is not _K.CPU_LIMIT]  # throttling causes no other errors
+    blamed = _blame_dependency(seen, logs, project, (*path, seen.view.id), done)
+    if blamed is not None and (blamed.is_observed or not limits):
         return blamed
-    if bad_input := input_causes(seen):
-        logs = replace(logs, causes=(*bad_input, *logs.causes), is_clear=False)
-    if logs.is_clear and is_tied(seen, logs.kind) and not (limits and logs.kind in {_K.TIMEOUT, _K.LOCKED}):
-        return _of_own_log(seen, [*logs.causes, *limits], logs, project)
-    specific = [*limits, *(one for one in exits if one.kind is not _K.OTHER)]
-    if specific:
-        return own_diagnosis(seen, [*specific, *logs.causes], logs if logs.is_error else None)
-    return replace(_of_own_log(seen, [*logs.causes, *exits], logs, project), is_clear=False)
 
-
-def _of_own_log(seen: Observation, causes: list[PossibleCause], logs: LogCauses, project: Project) -> Diagnosis:
-    """Blame what the service logs. For a failed call, say whether the server responded, and which it may be."""
-    # A program also logs the status of its own response, alone or beside the reason for it.
-    rest, statuses = SERVER_ERROR.subn("", logs.line)
-    is_of_call = logs.kind is _K.DEPENDENCY_UNREACHABLE or is_exception(logs.line)
-    if statuses and is_of_call and not log_causes(seen.name, informative_lines([rest])).is_clear:
-        found = _of_called_server(seen, replace(logs, causes=()), "a server that it calls responds with errors")
-    else:
-        found = own_diagnosis(seen, causes, logs)
-
-    is_inside = any(is_server_of(logs.line, spec) for spec in project.specs if spec.id in seen.dependencies)
-    hosts = outside_hosts(seen.spec, project.specs)
-    if not hosts or found.kind not in _ONLY_OF_CALLS or is_inside or addresses_in(logs.line):
-        return found
-    text = f"{found.causes[0].cause}; outside the project, its spec names {listed(hosts)}"
-    return replace(found, causes=(replace(found.causes[0], cause=text), *found.causes[1:]))
-
-
-def _of_called_server(seen: Observation, logs: LogCauses, text: str) -> Diagnosis:
-    cause = PossibleCause(
-        cause=text,
-        because="its log shows a failed call",
-        command=f"orca logs {seen.name} --tail 50",
-        kind=_K.DEPENDENCY_UNREACHABLE,
-    )
-    return replace(own_diagnosis(seen, [cause, *logs.causes], logs), advice="Check that server", is_clear=False)
+    is_waiting = seen.rule in SLOW_RULES or logs.kind in {_K.TIMEOUT, _K.LOCKED, _K.PROCESS_LIMIT}
+    if logs.is_clear and not (limits and is_waiting):
+        return own_diagnosis(seen, [*logs.causes, *limits], logs)
+    exits = exit_causes(seen)
+    specific = [cause for cause in exits if cause.kind is not _K.OTHER]
+    return own_diagnosis(seen, [*limits, *specific, *logs.causes, *exits], logs)
 
 
 def _blame_dependency(
@@ -206,7 +172,13 @@ def _blame_dependency(
         return done[key]
 
     if logs.kind in {_K.APPLICATION_ERROR, _K.OTHER} and (line := outside_error(seen, project.specs)):
-        return _of_called_server(seen, replace(logs, line=line), "a server outside the project fails")
+        cause = PossibleCause(
+            cause="a server outside the project fails",
+            because="its log shows a failed call",
+            command=f"orca logs {seen.name} --tail 50",
+            kind=_K.DEPENDENCY_UNREACHABLE,
+        )
+        return own_diagnosis(seen, [cause, *logs.causes], replace(logs, line=line))
 
     dependencies = seen.dependencies if len(path) < CHAIN_MAX else ()
     used = [project.observed[one] for one in dependencies if one in project.observed and one not in path]

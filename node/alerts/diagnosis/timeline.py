@@ -26,7 +26,20 @@ _CHANGES: Final = {
     EventKind.SERVICE_RESTARTED: "restarted {name}",
     EventKind.SERVICE_ROLLED_BACK: "rolled {name} back",
     EventKind.SERVICE_REMOVED: "removed {name}",
+    EventKind.RESTORE_FINISHED: "restored the data of {name}",
+    EventKind.FAILOVER_TOOK_OVER: "failed {name} over to another node",
+    EventKind.DATABASE_FAILED_OVER: "failed {name} over to another node",
+    EventKind.FAILOVER_SWITCHED_OVER: "switched {name} over to another node",
+    EventKind.DATABASE_SWITCHED_OVER: "switched {name} over to another node",
 }
+TAKEOVERS: Final = frozenset(
+    {
+        EventKind.FAILOVER_TOOK_OVER,
+        EventKind.FAILOVER_SWITCHED_OVER,
+        EventKind.DATABASE_FAILED_OVER,
+        EventKind.DATABASE_SWITCHED_OVER,
+    }
+)
 _FAULTS: Final = {
     CauseKind.NODE_DOWN: ("node {} stopped responding", "node {} came back"),
     CauseKind.ENGINE_DOWN: ("Docker on node {} stopped responding", "Docker on node {} came back"),
@@ -82,7 +95,13 @@ def _changes(incident: AlertView, seen: Observation | None, events: Sequence[Nod
     for one in events:
         is_creation = one.kind is EventKind.SERVICE_DEPLOYED and one.revision == 1
         is_recent = incident.since_ms - RECENT_MS <= one.at_ms <= (incident.resolved_at_ms or one.at_ms)
-        if one.kind in _CHANGES and one.service is not None and is_recent and not is_creation:
-            change = _CHANGES[one.kind].format(name=display_name(one.service), revision=one.revision)
-            actor = "Orca" if not one.actor or one.is_side_effect else quotable_actor(one.actor)
-            yield one.at_ms, f"{actor} {change}"
+        if one.kind in _CHANGES and is_recent and not is_creation:
+            yield one.at_ms, describe_action(one)
+
+
+def describe_action(event: NodeEvent) -> str:
+    """Say who changed a service, as in `token:ci stopped web`."""
+    assert event.service is not None, "only the changes of services are described"
+    change = _CHANGES[event.kind].format(name=display_name(event.service), revision=event.revision)
+    actor = "Orca" if not event.actor or event.is_side_effect else quotable_actor(event.actor)
+    return f"{actor} {change}"

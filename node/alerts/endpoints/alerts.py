@@ -52,10 +52,9 @@ class AlertEndpoints:
     )
     async def list_alerts(self, call: Call[AlertsQuery, NoBody]) -> AlertsReply:
         reply = await self._list(call)
-        if call.query.project is None:
-            return reply
-        alerts = tuple(alert for alert in reply.alerts if call.query.project in alert.projects)
-        return msgspec.structs.replace(reply, alerts=alerts)
+        alerts = tuple(alert for alert in reply.alerts if call.query.project in {None, *alert.projects})
+        overview = None if call.query.kept else self.queries.overview(alerts)
+        return msgspec.structs.replace(reply, alerts=alerts, overview=overview)
 
     async def _list(self, call: Call[AlertsQuery, NoBody]) -> AlertsReply:
         if call.query.kept:
@@ -67,7 +66,7 @@ class AlertEndpoints:
         if call.query.resolved:
             resolved = [one for one in found.alerts if one.state is AlertState.RESOLVED]
             resolved_with_diagnoses = await self.queries.with_kept_diagnoses(call.caller, resolved)
-            alerts += tuple(msgspec.structs.replace(one, output=(), ranking=None) for one in resolved_with_diagnoses)
+            alerts += tuple(msgspec.structs.replace(one, output=()) for one in resolved_with_diagnoses)
         return msgspec.structs.replace(found, alerts=alerts)
 
     @_route(

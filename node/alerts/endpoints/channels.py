@@ -25,6 +25,7 @@ from orca.model.notification_channel_view import (
     ChannelTestReply,
     channel_secret,
 )
+from orca.specs.cron_schedule import daily_schedule
 
 _route: Final = partial(route, tag="alerts", variables={"channel": "Channel name"})
 
@@ -64,6 +65,10 @@ class ChannelEndpoints:
             raise InvalidRequestError("specify exactly one of `address` and `secret`")
         if request.address and "://" not in request.address:
             raise InvalidRequestError("invalid address: missing scheme, as in json://host/path or slack://…")
+        try:
+            daily_schedule(request.daily_at or "00:00", request.time_zone)
+        except ValueError as error:
+            raise InvalidRequestError(str(error)) from error
         if request.secret:
             return await self.channels.put(
                 name, stored_id(self.proposer.state, request.secret), request, by=call.author

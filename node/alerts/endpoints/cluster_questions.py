@@ -7,6 +7,7 @@ from typing import Any, Final
 import msgspec
 import trio
 
+from node.alerts.alert_details import PROSE_WAIT_S
 from node.alerts.ask.answer_builder import answer, reply_with
 from node.alerts.ask.cited_statements import state_statement
 from node.alerts.ask.digest import digest, digest_statements
@@ -25,6 +26,7 @@ from node.alerts.diagnosis.log_analysis import ERROR_WEIGHT, LINES_MAX, informat
 from node.alerts.local_model.driver import LocalModel
 from node.alerts.on_demand_evaluation import AlertQueries
 from node.alerts.service_interfaces import ServiceReads
+from node.alerts.summaries.status_note import StatusNote
 from node.api.caller import Caller
 from node.api.permissions import VIEWER, Permission, Scope
 from node.api.query_param_types import AlertDigestQuery, AskQuery, LogsQuery, SeriesOf, SeriesQuery
@@ -156,11 +158,12 @@ class AskEndpoints:
         errors=(InvalidRequestError,),
     )
     async def summarize_alerts(self, call: Call[AlertDigestQuery, NoBody]) -> AlertDigest:
+        query = call.query
         page = await self.queries.history(call.caller)
         period = None
-        if call.query.since_ms is not None or call.query.until_ms is not None:
-            period = period_between(call.query.since_ms, call.query.until_ms, page.observation.at_ms)
-        return await self._summarize(call, period, page)
+        if query.since_ms is not None or query.until_ms is not None:
+            period = period_between(query.since_ms, query.until_ms, page.observation.at_ms, query.utc_offset_s)
+        return await self._summarize(call, period, page, wait_s=PROSE_WAIT_S if query.prose else 0)
 
     async def _answer_with_summary(
         self, call: Call[AskQuery, NoBody], question: Question, page: EventsReply
@@ -173,7 +176,9 @@ class AskEndpoints:
         reply = reply_with(digest_statements(summary), call.query.question, question, facts, page.observation)
         return msgspec.structs.replace(reply, digest=summary, silent=page.silent)
 
-    async def _summarize(self, call: Call[Any, Any], period: Period | None, page: EventsReply) -> AlertDigest:
+    async def _summarize(
+        self, call: Call[Any, Any], period: Period | None, page: EventsReply, wait_s: float = 0
+    ) -> AlertDigest:
         if period is not None:
             page = await self.queries.extend_history(call.caller, page, period.since_ms)
         evaluated = await self.queries.evaluate(call.caller, page)
@@ -196,7 +201,14 @@ class AskEndpoints:
             secrets=(await self.routes.get(call, "/v1/secrets")).secrets,
             **await self._read_sources(call, what_changed),
         )
-        return await trio.to_thread.run_sync(digest, facts, period, page.observation, page.silent)
+        found = await trio.to_thread.run_sync(digest, facts, period, page.observation, page.silent)
+
+        assert found.overview is not None, "only an older node leaves it out"
+        summarizer = self.queries.summarizer
+        if summarizer.worded(found.overview).is_pending:
+            with trio.move_on_after(wait_s):
+                await summarizer.wait_for(StatusNote(found.overview.facts))
+        return msgspec.structs.replace(found, overview=summarizer.worded(found.overview))
 
     async def _topic_by_model(self, text: str) -> tuple[Topic | None, str]:
         """Return the model's choice, and a sentence for the answer if the request failed."""

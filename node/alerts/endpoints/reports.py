@@ -10,7 +10,7 @@ import trio
 from node.alerts.alert_details import AlertDetails
 from node.api.caller import Caller
 from node.api.permissions import VIEWER, Permission, Scope
-from node.api.query_param_types import AlertCausesQuery, AlertReportQuery
+from node.api.query_param_types import AlertReportQuery
 from node.api.routing import Call, NoBody, route
 from node.api.streaming_responses import KEEP_ALIVE_S, NDJSON, lines_response
 from orca.errors import ForbiddenError, NotFoundError, OrcaError
@@ -69,10 +69,10 @@ class ReportEndpoints:
     async def _summary(self, caller: Caller, alert: str, model: str) -> AlertProse:
         """The response has begun, so a failure can only be a note in it."""
         try:
-            reply = await self.details.causes(caller, AlertCausesQuery(alert=alert, prose=True))
+            prose = await self.details.summary(caller, alert)
         except OrcaError as error:
             return AlertProse(model=model, note=error.message)
-        return reply.alert.prose or AlertProse(model=model, note="the model is busy with other alerts")
+        return prose or AlertProse(model=model, note="the model is busy with other alerts")
 
 
 class _Lines(AsyncIterator[bytes]):

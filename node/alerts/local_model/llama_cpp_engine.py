@@ -10,6 +10,7 @@ from typing import Any, Final
 
 import numpy as np
 
+from node.alerts.local_model.chat_format import chat_frame
 from node.alerts.local_model.messages import Answer, Completion
 from orca.errors import NotAvailableError
 
@@ -21,8 +22,6 @@ _SHORTLIST: Final = 16
 """Checking a token against a grammar is slow, so the likeliest ones are tried before the whole vocabulary."""
 FILES_MAX: Final = 2
 """One for the examples of `orca ask`, and the one that is being written."""
-_SLOT: Final = "\x01"
-"""Stands for a message while the chat template is applied."""
 FREE_BYTES_MIN: Final = 2 << 30
 """Nothing is stored on a disk with less space, since a file takes up to 150 MB."""
 
@@ -101,7 +100,7 @@ class Engine:
         """Generate the likeliest text that the grammar allows. Raises NotAvailableError."""
         self._evaluated = 0
         if request.is_chat:
-            prefix, prompt = [], self._chat_tokens(request.prefix, request.prompt)
+            prefix, prompt = [], self._chat_tokens(request.prefix + request.prompt)
         else:
             prefix, prompt = self._tokenize(request.prefix, is_first=True), self._tokenize(request.prompt)
         if not prompt or len(prefix) + len(prompt) + request.tokens_max > CONTEXT_TOKENS:
@@ -118,25 +117,24 @@ class Engine:
             self._api.llama_sampler_free(grammar)
         return Answer(text=text, tokens=self._evaluated)
 
-    def _chat_tokens(self, instructions: str, message: str) -> list[int]:
-        """Return the start of a chat in the model's own format, or in ChatML if llama.cpp does not know that."""
-        roles = (self._api.llama_chat_message(role, _SLOT.encode()) for role in (b"system", b"user"))
-        messages, room = (self._api.llama_chat_message * 2)(*roles), ctypes.create_string_buffer(4096)
-        for template in (self._api.llama_model_chat_template(self._model, None), b"chatml"):
-            size = self._api.llama_chat_apply_template(template, messages, len(messages), True, room, len(room))
-            parts = room.raw[: max(0, size)].decode(errors="replace").split(_SLOT)
-            if len(parts) == len(messages) + 1:
-                break
+    def _chat_tokens(self, message: str) -> list[int]:
+        """Return the start of a chat in the model's own format."""
+        template = self._api.llama_model_chat_template(self._model, None) or b""
+        bos_token = self._text_of(self._api.llama_vocab_bos(self._vocabulary))
+        eos_token = self._text_of(self._api.llama_vocab_eos(self._vocabulary))
+        frame = chat_frame(template.decode(errors="replace"), bos_token, eos_token)
 
-        # Only the template may have special tokens. Otherwise a log line could end the user's message.
-        opening, middle, closing = parts
+        # Only the template may have special tokens. Otherwise the message could end itself.
         return [
-            *self._tokenize(opening, is_first=True, is_template=True),
-            *self._tokenize(instructions),
-            *self._tokenize(middle, is_template=True),
+            *self._tokenize(frame.opening, is_template=True),
             *self._tokenize(message),
-            *self._tokenize(closing, is_template=True),
+            *self._tokenize(frame.closing, is_template=True),
         ]
+
+    def _text_of(self, token: int) -> str:
+        if token < 0:
+            return ""  # the model has no such token
+        return str(self._api.llama_vocab_get_text(self._vocabulary, token).decode(errors="replace"))
 
     def _generate(self, grammar: Any, tokens_max: int) -> str:
         text, piece = b"", ctypes.create_string_buffer(256)

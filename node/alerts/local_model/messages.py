@@ -21,8 +21,8 @@ class LoadRequest(msgspec.Struct, frozen=True, kw_only=True):
 class Completion(msgspec.Struct, frozen=True, kw_only=True):
     """A request to continue `prefix + prompt` with text that matches the GBNF `grammar`.
 
-    `prefix` is the part that many requests share. With `is_chat`, it is the system message of a chat, `prompt` is the
-    user's message, and the model responds to that.
+    `prefix` is the part that many requests share. With `is_chat`, the two are the user's message in a chat, and the
+    model responds to that.
     """
 
     prefix: str

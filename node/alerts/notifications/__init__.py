@@ -20,10 +20,11 @@ and `form` addresses) can deduplicate by the `X-Orca-Notice` header.
 goes on notifying, and records what it sent once the log accepts writes. If it dies or restarts first, its successor
 repeats those alerts. A partition cannot know whether the others continue, so each sends.
 
-**Updates.** `update_policy.py` holds back the symptoms of an incident, and finds newly known causes. What a model adds
-later comes from `diagnosis_follow_up.py`.
+**Updates.** `update_policy.py` holds back the symptoms of an incident, and finds newly known causes. No notification
+waits for a model. Its summary of all that the channel takes follows in a message of its own.
 
-**Announcements** (`announcements.py`), such as the end of an update, take the same way when no alert is due.
+**Announcements** (`announcements.py`), such as the end of an update and `daily_summaries.py`, take the same way when no
+alert is due.
 
 **Transport.** Apprise runs in a child process per message (`sender.py`) and gets the address on stdin. It takes up to
 36 MB and a third of a second to load, which is more than the rest of the node and would block the event loop. Pending

@@ -53,6 +53,8 @@ class RecentAnnouncements:
 
 
 def _is_for(channel: ChannelRecord, news: Announcement) -> bool:
+    if news.channel is not None:
+        return news.channel == channel.name
     # A channel that takes only errors may wake somebody.
     if channel.severity is Severity.ERROR and news.severity is not Severity.ERROR:
         return False

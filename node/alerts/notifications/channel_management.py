@@ -75,6 +75,8 @@ class ChannelService:
             secret=secret,
             severity=request.severity,
             project=request.project,
+            daily_at=request.daily_at,
+            time_zone=request.time_zone,
         )
         await self._proposer.commit(command)
         made = ChannelRecord(
@@ -124,4 +126,6 @@ class ChannelService:
             created_by=channel.created_by,
             firing=sum(one.told is not None and one.told.is_firing for one in notices if one.alert in alerts),
             waiting=sum(one.claim is not None for one in notices),
+            daily_at=channel.daily_at,
+            time_zone=channel.time_zone,
         )

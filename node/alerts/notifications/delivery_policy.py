@@ -109,7 +109,7 @@ def _notification(
     is_worse = last is not None and last.is_firing and _RANKS[view.severity] > _RANKS[last.severity]
     if is_settled and not (is_new or is_worse):
         return None
-    if not _is_for(channel, view) or view.acknowledged is not None:
+    if not is_for(channel, view) or view.acknowledged is not None:
         return None
     state = NotificationState(is_firing=True, severity=view.severity, since_ms=view.since_ms)
     return Notification(alert=alert, state=state, view=view, is_worse=is_worse)
@@ -124,7 +124,8 @@ def _resolution(alert: str, view: AlertView | None, last: NotificationState | No
     )
 
 
-def _is_for(channel: ChannelRecord, view: AlertView) -> bool:
+def is_for(channel: ChannelRecord, view: AlertView) -> bool:
+    """Return whether a channel takes the alert's severity and project."""
     if _RANKS[view.severity] < _RANKS[channel.severity]:
         return False
     return channel.project is None or (

@@ -20,13 +20,13 @@ from node.alerts.notifications.delivery_policy import (
     MissingAlerts,
     Notification,
     due_notifications,
+    is_for,
     notified_alerts,
     with_unrecorded,
 )
-from node.alerts.notifications.diagnosis_follow_up import FollowUps
 from node.alerts.notifications.lost_reporters import LostReporters
 from node.alerts.notifications.quorum_loss_reporter_election import QUORUM_ALERT, Handover, reporters
-from node.alerts.notifications.templates import Message, format_announcement, format_message
+from node.alerts.notifications.templates import Message, format_announcement, format_message, format_summary
 from node.alerts.notifications.update_policy import ChannelKnowledge, is_gathering
 from node.alerts.operator_actions import AlertService
 from node.alerts.rule_engine import evaluate_with_deadline
@@ -35,7 +35,7 @@ from node.core.proposer import raise_if_rejected
 from node.core.wakeup import Wakeup
 from orca.clock_rng_ids import Clock, Rng
 from orca.errors import OrcaError
-from orca.model.alert import AlertState, AlertView
+from orca.model.alert import AlertState, AlertView, Overview
 from orca.model.event import EventKind, NodeEvent, Severity
 from orca.model.ids import ChannelName, NodeId, ProjectName, SecretId
 from orca.model.member_view import MemberView
@@ -142,8 +142,8 @@ class NotifierHost(Protocol):
         """Return one diagnosed alert per incident, safe to send outside the cluster. Does not wait for a model."""
         ...
 
-    async def examine(self, alert: str, channel: ChannelRecord) -> AlertView | None:
-        """Wait for the alert's summary, safe to send outside the cluster. Return None if none are sent."""
+    def overview(self, alerts: Sequence[AlertView]) -> Overview | None:
+        """Summarize `alerts` without waiting for the model. Return None if no summaries are sent."""
         ...
 
     def record(self, kind: EventKind, message: str, severity: Severity) -> None:
@@ -174,7 +174,8 @@ class Notifier:
         self._changed = changed
         self._backoffs: dict[ChannelName, ChannelBackoff] = {}
         self._busy: set[ChannelName] = set()
-        self._follow_ups = FollowUps(around.examine)
+        self._owed_summary: set[ChannelName] = set()
+        """The channels that have heard of a new alert since their last summary. A new leader owes none."""
         self._sent: dict[tuple[ChannelName, str], NotificationState] = {}
         """Notifications delivered but not yet settled, which this node must not resend."""
         self._unrecorded: dict[ChannelName, dict[str, Notification]] = {}
@@ -194,6 +195,7 @@ class Notifier:
                 heard = self._changed.count
                 if not self._is_on and self._lost_quorum() is None:
                     self._knowledge.clear()  # another node notifies now
+                    self._owed_summary.clear()
                     # Losing the only voter changes no state here.
                     await self._changed.wait(heard, LOST_S if self._replica.state.channels else IDLE_S)
                     await trio.sleep(PAUSE_S)  # coalesce the changes of a busy cluster
@@ -333,6 +335,8 @@ class Notifier:
     ) -> None:
         views = (*(one.view for one in notices if one.view is not None), *updates)
         self._knowledge.setdefault(channel, ChannelKnowledge()).delivered(views, self._clock.wall())
+        if any(notice.view is not None and notice.state.is_firing for notice in notices):
+            self._owed_summary.add(channel)
 
     def _send_due(self, views: _Views, gone: set[str], wake: Wakeup, nursery: trio.Nursery) -> bool:
         """Start sending the due notifications; return whether there are any."""
@@ -341,28 +345,41 @@ class Notifier:
         for name, channel in self._replica.state.channels.items():
             alerts = views.get(channel.project, ())
             notices, updates = self._due(channel, alerts, gone)
-            if not (notices or updates or name in self._follow_ups.channels):
+            if not (notices or updates):
                 notices = self._announcements.due(self._replica.state, channel, self._node, self._clock.wall())
-                if not notices:
-                    continue
-            is_due, pace = True, self._backoffs.setdefault(name, ChannelBackoff(self._rng))
-            if name not in self._busy and pace.wait_s(self._clock.now()) <= 0:
-                self._busy.add(name)
-                more = {one.id: one for one in (*self._follow_ups.take(name, alerts), *updates)}
-                nursery.start_soon(self._notify_channel, channel, notices, tuple(more.values()), pace, wake)
+            summary = None if notices or updates else self._owed_overview(channel, alerts)
+            if not (notices or updates or summary):
+                continue
+
+            is_due = True
+            pace = self._backoffs.setdefault(name, ChannelBackoff(self._rng))
+            if name in self._busy or pace.wait_s(self._clock.now()) > 0 or (summary and summary.is_pending):
+                continue
+            self._busy.add(name)
+            if summary is None:
+                nursery.start_soon(self._deliver, channel, notices, updates, pace, wake)
+            else:
+                nursery.start_soon(self._send_summary, channel, summary, pace)
         return is_due
 
-    async def _notify_channel(
-        self,
-        channel: ChannelRecord,
-        notices: tuple[Notification, ...],
-        more: tuple[AlertView, ...],
-        pace: ChannelBackoff,
-        wake: Wakeup,
-    ) -> None:
-        await self._deliver(channel, notices, more, pace, wake)
-        if not pace.failures and await self._follow_ups.diagnose(channel, notices):
-            wake.notify()
+    def _owed_overview(self, channel: ChannelRecord, alerts: Sequence[AlertView]) -> Overview | None:
+        """Return the summary that follows a channel's notifications, while a model writes it or once it has."""
+        if channel.name not in self._owed_summary:
+            return None
+        firing = [alert for alert in alerts if alert.state is AlertState.FIRING and alert.silence is None]
+        taken = [alert for alert in firing if is_for(channel, alert)]
+        overview = self._host.overview(taken) if any(alert.acknowledged is None for alert in taken) else None
+        if overview is not None and (overview.is_pending or (overview.prose and overview.prose.text)):
+            return overview
+        self._owed_summary.discard(channel.name)
+        return None
+
+    async def _send_summary(self, channel: ChannelRecord, overview: Overview, pace: ChannelBackoff) -> None:
+        try:
+            if await self._send(channel, format_summary(overview, self._host.cluster_name()), pace):
+                self._owed_summary.discard(channel.name)
+        finally:
+            self._busy.discard(channel.name)
 
     async def _deliver(
         self,
@@ -401,7 +418,8 @@ class Notifier:
         news = self._announcements.by_id.get(notices[0].alert)
         if news is None or not notices[0].state.is_firing:
             return None
-        return format_announcement(notices[0], cluster, news.title, self._host.redact(news.project, news.text))
+        text = news.text if news.project is None else self._host.redact(news.project, news.text)
+        return format_announcement(notices[0], cluster, news.title, text)
 
     async def _send(self, channel: ChannelRecord, message: Message, pace: ChannelBackoff) -> bool:
         """Send `message`; return whether it was delivered."""

@@ -8,14 +8,13 @@ import msgspec
 
 from node.alerts.notifications.delivery_policy import Notification
 from node.alerts.previous_occurrence import describe_occurrence
-from orca.model.alert import AlertView
+from orca.model.alert import AlertView, Overview
 from orca.model.event import Severity
 from orca.model.troubleshooting import troubleshooting_link
 from orca.model.units import format_duration
 
 LINES_MAX: Final = 40
 """Alerts listed in one message; the rest are only counted."""
-CAUSES_MAX: Final = 2
 QUOTES_MAX: Final = 5
 
 
@@ -29,9 +28,9 @@ class Message(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def format_message(notices: Sequence[Notification], cluster: str, more: Sequence[AlertView] = ()) -> Message:
-    """Return one message for `notices` and the follow-ups in `more`. At least one must be non-empty."""
+    """Return one message for `notices` and the updates in `more`. At least one must be non-empty."""
     assert notices or more, "a message needs content"
-    known = "\n\n".join(_follow_up(one) for one in more)
+    known = "\n\n".join("\n".join((f"Update on {alert.id}:", *describe(alert))) for alert in more)
     if not notices:
         title = f"update on {more[0].id}" if len(more) == 1 else f"update on {len(more)} alerts"
         identity = f"{more[0].id}/{more[0].since_ms}/more/{zlib.crc32(known.encode()):08x}"
@@ -46,6 +45,13 @@ def format_message(notices: Sequence[Notification], cluster: str, more: Sequence
 def format_announcement(notice: Notification, cluster: str, title: str, text: str) -> Message:
     """Return the message of an announcement."""
     return Message(title=f"[orca {cluster}] {title}", body=text, kind=_kind([notice]), identity=notice.identity)
+
+
+def format_summary(overview: Overview, cluster: str) -> Message:
+    """Return the message with a model's summary of the firing alerts."""
+    body = "\n".join(describe_overview(overview))
+    identity = f"summary/{zlib.crc32(body.encode()):08x}"
+    return Message(title=f"[orca {cluster}] summary", body=body, kind="info", identity=identity)
 
 
 def test_message(cluster: str, channel: str, node: str) -> Message:
@@ -83,7 +89,7 @@ def _headline(notice: Notification) -> str:
         return "The alert no longer appears in any node's events."
     view = notice.view
     if notice.state.is_firing:
-        return view.headline_with_impact
+        return view.headline
     if view.resolved_by is not None:
         return f"{view.resolved_by.by} marked this problem with {view.subject} as resolved."
     fired_s = max(0, (view.resolved_at_ms or view.last_ms) - view.since_ms) // 1000
@@ -97,12 +103,7 @@ def _evidence(view: AlertView) -> list[str]:
 
 def describe(view: AlertView) -> list[str]:
     """Return the lines that explain a firing alert."""
-    return [
-        *dict.fromkeys((view.headline_with_impact, *view.facts)),
-        *_evidence(view),
-        *_timeline(view),
-        *_causes(view),
-    ]
+    return [*dict.fromkeys((view.headline, *view.facts)), *_evidence(view), *_timeline(view)]
 
 
 def _timeline(view: AlertView) -> list[str]:
@@ -141,19 +142,12 @@ def _manual(notices: Sequence[Notification]) -> list[str]:
     return [f"Manual: {link}" for link in dict.fromkeys(map(troubleshooting_link, rules))]
 
 
-def _follow_up(view: AlertView) -> str:
-    """Format an update: a newly known cause, or the model's summary."""
-    lines = [f"Update on {view.id}:"]
-    if view.prose is not None and view.prose.text:
-        lines += [view.headline_with_impact, f"{view.prose.label}: {view.prose.text}"]
-    else:
-        lines += describe(view)
-    return "\n".join(lines)
-
-
-def _causes(view: AlertView) -> list[str]:
-    lines = [f"- {one.cause} ({one.because}): {one.command}" for one in view.causes[:CAUSES_MAX]]
-    return ["Possible causes:", *lines] if lines else []
+def describe_overview(overview: Overview) -> list[str]:
+    """Return the lines of a summary: the model's words, or else the facts as a list."""
+    prose = overview.prose
+    if prose is not None and prose.text:
+        return [overview.headline, f"{prose.label}: {prose.text}"]
+    return [overview.headline, *(f"- {fact}" for fact in overview.facts)]
 
 
 def _digest(notices: Sequence[Notification]) -> str:

@@ -4,6 +4,7 @@ import re
 from datetime import UTC, datetime
 from itertools import groupby
 
+from orca.model.alert import PossibleCause
 from orca.model.incident_evidence import ReportItem
 from orca.model.incident_report import IncidentReport
 
@@ -18,13 +19,17 @@ def markdown_of(report: IncidentReport) -> str:
         _block(report.finding),
     ]
     if report.causes:
-        causes = (f"- {_code(f'{one.cause} ({one.because})')}: {_code(one.command)}" for one in report.causes)
-        blocks += ["## Possible causes", "\n".join(causes)]
+        blocks += ["## Causes", "\n".join(map(_cause, report.causes))]
     for section, items in groupby(report.evidence, key=lambda one: one.section):
         blocks += [f"## {section.value.replace('-', ' ').capitalize()}", "\n".join(map(_item, items))]
     if report.gaps:
         blocks += ["## Missing evidence", "\n".join(f"- {_code(one)}" for one in report.gaps)]
     return "\n\n".join(blocks) + "\n"
+
+
+def _cause(cause: PossibleCause) -> str:
+    mark = "Observed" if cause.is_observed else "Guess"
+    return f"- {mark}: {_code(f'{cause.cause} ({cause.because})')}: {_code(cause.command)}"
 
 
 def _item(item: ReportItem) -> str:

@@ -1,13 +1,12 @@
-"""The text about an incident: the rules' finding, which is the headline, and a model's summary below it.
+"""Summaries of one alert, of all that fire, and of a period. Code selects and orders the facts, and a model words them.
 
-**Finding** (`brief.py`). The diagnosis is reduced to a symptom, a cause, the decisive log message, advice and a
-command. No model has a say in it. The API calls it `summary`.
+The facts (`alert_facts.py`, `node.alerts.ask.digest`) are Orca's own sentences. They have no log line and no value of a
+setting, so nothing that a client wrote can steer the model, and no secret reaches it. Without a model, they are a list.
 
-**Summary** (`summarizer.py`). A model gets the finding with a part of the incident report (`node.alerts.report`), and
-says what the error means and how it can arise (`prompt.py`). A sentence is shown once it has passed `fact_check.py`.
-It can still be false, so it is labelled, and no action depends on it. The model is the node's own (`local_writer.py`),
-or one behind an OpenAI-compatible endpoint (`driver.py`). The API calls this text `prose` or `account`.
+`summarizer.py` has the model write in the background (`status_note.py`), and `fact_check.py` keeps only what says the
+same as the facts. The model is the node's own (`local_writer.py`), or one behind an OpenAI-compatible endpoint
+(`endpoint_writer.py`). The API calls its text `prose`.
 
-Without `[ai.summary] url` no data leaves the cluster. A node that cannot decrypt all secrets of the incident's projects
-sends an endpoint nothing, because it could not redact the report.
+A small model is often wrong about causes. So only the endpoint's is asked for one, and only on request
+(`explanation.py`). That sends it redacted evidence. Without `[ai.summary] url`, no data leaves the cluster.
 """

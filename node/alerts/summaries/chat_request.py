@@ -7,10 +7,9 @@ from typing import Final
 
 import msgspec
 
-from node.alerts.summaries.prompt import INSTRUCTIONS, Prompt
 from orca.errors import UNREADABLE, PeerProtocolError
 
-TOKENS_MAX: Final = 400
+TOKENS_MAX: Final = 600
 REASONING_TOKENS_MAX: Final = 4096
 """Models that require `max_completion_tokens` count their hidden reasoning toward it."""
 
@@ -31,19 +30,15 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
     max_tokens: int | msgspec.UnsetType = TOKENS_MAX
     max_completion_tokens: int | msgspec.UnsetType = msgspec.UNSET
     stream: bool = True
-    grammar: str | msgspec.UnsetType = msgspec.UNSET
-    """An extension of llama.cpp's servers. Others ignore or reject it."""
 
 
 class Parameter(enum.Enum):
     """A part of the request that some models reject. The value matches an error that names it."""
 
-    GRAMMAR = r"grammar"
     STREAM = r"\bstream(?:ing)?\b"
     TEMPERATURE = r"temperature"
     MAX_TOKENS = r"max_tokens"
     MAX_COMPLETION_TOKENS = r"max_completion_tokens"
-    SYSTEM_ROLE = r"system\W+(?:role|message|prompt)|role\b.*\bsystem\b|developer instruction"
 
 
 class _Generated(msgspec.Struct, frozen=True, kw_only=True):
@@ -60,17 +55,9 @@ class _Reply(msgspec.Struct, frozen=True, kw_only=True):
     choices: tuple[_Choice, ...]
 
 
-def request_of(prompt: Prompt, model: str) -> Request:
-    """Return the request that puts `prompt` to `model`."""
-    messages = (Message(role="system", content=INSTRUCTIONS), Message(role="user", content=prompt.text))
-    return Request(model=model, messages=messages, grammar=prompt.grammar)
-
-
 def without_parameters(request: Request, rejected: Collection[Parameter]) -> Request:
     """Return `request` with the `rejected` parameters omitted or replaced by their equivalents."""
     replace = msgspec.structs.replace
-    if Parameter.GRAMMAR in rejected:
-        request = replace(request, grammar=msgspec.UNSET)
     if Parameter.STREAM in rejected:
         request = replace(request, stream=False)
     if Parameter.TEMPERATURE in rejected:
@@ -78,9 +65,6 @@ def without_parameters(request: Request, rejected: Collection[Parameter]) -> Req
     if Parameter.MAX_TOKENS in rejected:
         limit = msgspec.UNSET if Parameter.MAX_COMPLETION_TOKENS in rejected else REASONING_TOKENS_MAX
         request = replace(request, max_tokens=msgspec.UNSET, max_completion_tokens=limit)
-    if Parameter.SYSTEM_ROLE in rejected:
-        system, user = request.messages
-        request = replace(request, messages=(replace(user, content=f"{system.content}\n\n{user.content}"),))
     return request
 
 

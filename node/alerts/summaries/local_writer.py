@@ -4,9 +4,10 @@ from typing import Final
 
 from node.alerts.local_model.driver import HUNG_AFTER_S, LocalModel
 from node.alerts.local_model.messages import Completion
-from node.alerts.summaries.prompt import INSTRUCTIONS, Prompt
 
-TOKENS_MAX: Final = 180
+TOKENS_MAX: Final = 480
+GRAMMAR: Final = 'root ::= sentence (" " sentence){0,24}\nsentence ::= ([^.\\n*`] | "." [^ \\n])+ "."\n'
+"""One paragraph of plain sentences."""
 
 
 class LocalWriter:
@@ -22,9 +23,7 @@ class LocalWriter:
         """The model's name, or an empty string if none is installed."""
         return self._model.name
 
-    async def write(self, prompt: Prompt) -> str:
+    async def write(self, prompt: str) -> str:
         """Return the model's response. Raises NotAvailableError."""
-        request = Completion(
-            prefix=INSTRUCTIONS, prompt=prompt.text, grammar=prompt.grammar, tokens_max=TOKENS_MAX, is_chat=True
-        )
+        request = Completion(prefix="", prompt=prompt, grammar=GRAMMAR, tokens_max=TOKENS_MAX, is_chat=True)
         return (await self._model.complete(request, HUNG_AFTER_S)).text

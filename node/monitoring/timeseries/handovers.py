@@ -14,7 +14,7 @@ from typing import Final
 
 from consensus.state.cluster import ClusterState
 from node.core.traffic_report import RecentRequests, TrafficStep
-from node.monitoring.timeseries.traffic_windows import STEP_S, Steps, bad_in
+from node.monitoring.timeseries.traffic_windows import STEP_S, Steps, bad_in, requests_in
 from orca.model.core_api_view import RolloutState
 from orca.model.ids import ServiceId, split_service_id
 from orca.model.job_derivation import is_run
@@ -66,10 +66,18 @@ def present_steps(window: Steps, bad: Callable[[TrafficStep], int], handovers: I
 
 @dataclass(frozen=True)
 class RequestTimes:
-    """The wall times of a service's last request, and of the last that failed, was slow or was rejected; else 0."""
+    """The wall times of a service's last request, and of the last that failed, was slow or was rejected; else 0.
+
+    `last_good_ms` is that of the last request that did not fail and was not slow.
+    """
 
     last_ms: int = 0
     last_bad_ms: int = 0
+    last_good_ms: int = 0
+
+    def has_succeeded_since(self, at_ms: int) -> bool:
+        """Return whether a request is known to have succeeded after `at_ms`."""
+        return self.last_good_ms - 1000 * STEP_S > at_ms
 
     def has_recovered_with(self, handover: Handover, alerted_ms: int) -> bool:
         """Return whether the trouble that raised an alert at `alerted_ms` has not outlasted a completed `handover`."""
@@ -86,8 +94,10 @@ def request_times(reports: Sequence[RecentRequests], now_ms: int) -> RequestTime
     """Return the times in the nodes' `reports`, over all routes: a busy one must not hide a quiet one that fails."""
     steps = [step for report in reports for step in report.steps]
     failed_s = [step.at_s for step in steps if bad_in(step)]
+    succeeded_s = [step.at_s for step in steps if requests_in([step]) > bad_in(step)]
     rejected_s = [rejection.at_s for report in reports for rejection in report.rejections]
     return RequestTimes(
         last_ms=max((now_ms + 1000 * step.at_s for step in steps), default=0),
         last_bad_ms=max((now_ms + 1000 * at_s for at_s in failed_s + rejected_s), default=0),
+        last_good_ms=max((now_ms + 1000 * at_s for at_s in succeeded_s), default=0),
     )

@@ -58,24 +58,24 @@ async def _ls(session: Session, has_resolved: bool) -> None:
 )
 async def _summary(session: Session, since_ms: int | None, until_ms: int | None) -> None:
     """Say what is broken, what changed and what to do first."""
-    from orca.cli.alerting.digest import show_digest
+    from orca.cli.alerting.digest import read_digest, show_digest
 
-    digest = await session.reads(timeout_s=_READ_S).alert_digest(since_ms=since_ms, until_ms=until_ms)
+    digest = await read_digest(session, since_ms, until_ms)
     if session.console.as_json:
         session.console.data(digest)
     else:
-        show_digest(digest, session.console)
+        await show_digest(session, digest)
 
 
 @alerts_command.subcommand("show", _ALERT, is_plain=True, examples=["orca alerts show web"])
 async def _show(session: Session, name: str) -> None:
-    """Show the finding, evidence and likely causes, with commands."""
+    """Show the finding, its evidence, and guesses at the cause."""
     await _show_one(session, name, is_whole=False)
 
 
 @alerts_command.subcommand("explain", _ALERT, examples=["orca alerts explain web"])
 async def _explain(session: Session, name: str) -> None:
-    """Like show, plus the rule's conditions; waits for a model's summary."""
+    """Like show, plus the rule's conditions; waits for a model."""
     await _show_one(session, name, is_whole=True)
 
 
@@ -154,8 +154,8 @@ async def _show_one(session: Session, name: str, *, is_whole: bool) -> None:
                 session.console.line(f"rule {rule.rule.value}:", "dim")
                 session.console.line(f"  fires {rule.fires}")
                 session.console.line(f"  resolves {rule.ends}")
-        if is_whole and alert.prose is None:
-            await show_summary_when_written(reads, one.id, session.console)
+        if is_whole:
+            await show_when_written(reads, alert, session.console)
 
 
 async def _mark(session: Session, action: str, names: Sequence[str], reason: str, ttl_s: float | None) -> None:
@@ -268,12 +268,16 @@ alerts_command.add_command(rules_command)
 
 def show(reply: AlertsReply, console: Console) -> None:
     """Print the alert table, then any gaps in the data behind it."""
+    from orca.cli.alerting.digest import show_overview
     from orca.cli.output.response_tables import clock_text, unreachable_text
     from orca.cli.output.text_layout import Column, clean, wrap
 
     if not reply.alerts:
         console.line("no alerts", "green")
     else:
+        if reply.overview is not None:
+            show_overview(reply.overview, console)
+            console.line("")
         rows: list[list[Cell | str]] = [
             [clean(one.id), _state(one), clock_text(one.since_ms), clean(_gist(one))] for one in reply.alerts
         ]
@@ -282,11 +286,10 @@ def show(reply: AlertsReply, console: Console) -> None:
         for one in [one for one in reply.alerts if one.summary is not None and not one.resolved_at_ms][
             :_SUMMARIES_SHOWN
         ]:
-            for line in wrap(clean(one.headline_with_impact), console.width):
+            for line in wrap(clean(one.headline), console.width):
                 console.line(line, _STYLES[one.severity.value].removesuffix(" bold"))
-            _show_summary(one, console)
         _show_manual([one for one in reply.alerts if one.resolved_at_ms is None], console)
-        console.line("run `orca alerts show ALERT` for evidence and possible causes", "dim")
+        console.line("run `orca alerts show ALERT` for the evidence, and guesses at the cause", "dim")
     if reply.looked_from_ms is not None:
         console.line(f"alerts resolved before {clock_text(reply.looked_from_ms)} may be missing", "dim")
     for node in reply.silent:
@@ -297,25 +300,25 @@ def _gist(alert: AlertView) -> str:
     return alert.facts[0] if alert.impact is None else f"{alert.impact.text} {alert.facts[0]}"
 
 
-async def show_summary_when_written(reads: NodeReads, alert: str, console: Console) -> None:
-    """Wait for a model's summary of the alert, and print it. Prints nothing without a model."""
+async def show_when_written(reads: NodeReads, shown: AlertView, console: Console) -> None:
+    """Wait for what a model adds to an alert that is already `shown`, and print it. Prints nothing without a model."""
+    from orca.cli.alerting.digest import show_prose
+
     console.out.flush()
-    _show_summary((await reads.alert_causes(alert, has_prose=True)).alert, console)
+    alert = (await reads.alert_causes(shown.id, has_prose=True)).alert
+    if shown.prose is None:
+        _show_summary(alert, console)
+    if (guess := alert.explanation) is not None:
+        show_prose(f"A guess at the cause by the model {guess.model}, which may be wrong", guess, console)
 
 
 def _show_summary(alert: AlertView, console: Console) -> None:
-    """Print what a model has written, with its label."""
-    from orca.cli.output.text_layout import clean, wrap
+    from orca.cli.alerting.digest import show_prose
 
-    prose = alert.prose
     if alert.summary is not None and alert.summary.is_pending:
         console.line("  A model is writing a summary.", "dim")
-    elif prose is not None and prose.text:
-        console.line(f"  {clean(prose.label)}:", "dim")
-        for line in wrap(clean(prose.text), console.width - 2):
-            console.line(f"  {line}")
-    elif prose is not None:
-        console.line(clean(f"  The model {prose.model} wrote no summary: {prose.note}"), "dim")
+    elif alert.prose is not None:
+        show_prose(alert.prose.label, alert.prose, console)
 
 
 def _show_finding(alert: AlertView, console: Console) -> None:
@@ -329,16 +332,20 @@ def _show_finding(alert: AlertView, console: Console) -> None:
     _show_summary(alert, console)
 
 
-def _show_causes(causes: Sequence[PossibleCause], console: Console) -> None:
+def _show_causes(title: str, causes: Sequence[PossibleCause], console: Console) -> None:
     from orca.cli.output.text_layout import clean
 
+    if causes:
+        console.line(title, "dim")
     for number, one in enumerate(causes, 1):
         console.line(f"  {number}. {clean(one.cause)} ({clean(one.because)})")
+        if one.advice:
+            console.line(f"     {clean(one.advice)}.")
         console.line(f"     {clean(one.command)}", "bold")
 
 
 def explain(alert: AlertView, console: Console) -> None:
-    """Print an alert's facts, evidence, possible causes, history and operator actions."""
+    """Print an alert's facts, evidence, causes, history and operator actions."""
     from orca.cli.output.response_tables import clock_text
     from orca.cli.output.text_layout import clean
     from orca.model.ids import display_name
@@ -349,14 +356,13 @@ def explain(alert: AlertView, console: Console) -> None:
     for fact in alert.facts:
         console.line(f"  {clean(fact)}")
     _show_finding(alert, console)
-    if alert.impact is not None:
-        console.line(f"impact: {clean(alert.impact.text)}")
     if alert.affected:
         root = (
             f"node: {alert.root_node}" if alert.root_service is None else f"service: {display_name(alert.root_service)}"
         )
         affected = ", ".join(map(display_name, alert.affected))
-        console.line(clean(f"root {root}; affected: {affected}"))
+        certainty = "" if alert.observed_cause or alert.root_node else "suspected "
+        console.line(clean(f"{certainty}root {root}; affected: {affected}"))
     if len(alert.timeline) > 1:
         console.line("timeline:", "dim")
         for step in alert.timeline:
@@ -368,8 +374,8 @@ def explain(alert: AlertView, console: Console) -> None:
         console.line("log output, most relevant first:", "dim")
         for quote in alert.output[:_OUTPUT_SHOWN]:
             console.line(f"  > {clean(quote)}")
-    console.line("possible causes:", "dim")
-    _show_causes(alert.causes, console)
+    _show_causes("observed:", [cause for cause in alert.causes if cause.is_observed], console)
+    _show_causes("guesses, which may be wrong:", [cause for cause in alert.causes if not cause.is_observed], console)
     _show_manual([alert], console)
     _show_earlier(alert, console)
     for line in _status_lines(alert):
@@ -396,9 +402,8 @@ def _show_earlier(alert: AlertView, console: Console) -> None:
         console.line("earlier:", "dim")
     for one in alert.earlier:
         lasted = format_duration((one.until_ms - one.since_ms) // 1000)
-        other = "" if one.alert == alert.id else f"{clean(one.alert)}, "
         change = f"resolved after: {clean(one.change)}" if one.change else "resolved without a change"
-        console.line(f"  {other}{clock_text(one.since_ms)} for {lasted}; {change}")
+        console.line(f"  {clock_text(one.since_ms)} for {lasted}; {change}")
 
 
 def _status_lines(alert: AlertView) -> list[str]:

@@ -39,6 +39,8 @@ async def ask_command(session: Session, words: tuple[str, ...]) -> int:
 
 async def ask(session: Session, question: str) -> int:
     """Print the answer to `question` and return the exit code."""
+    from orca.cli.alerting.digest import show_digest
+
     conversation = CONVERSATION.get()
     earlier = () if conversation is None else conversation.questions
     reads = session.reads(timeout_s=_TIMEOUT_S)
@@ -47,20 +49,17 @@ async def ask(session: Session, question: str) -> int:
         conversation.add(question, reply.about)
     if session.console.as_json:
         session.console.data(reply)
+    elif reply.digest is not None and not (reply.left_out or reply.model):
+        await show_digest(session, reply.digest)
     else:
         show_answer(reply, session.console)
     return EXIT_UNKNOWN if reply.reason or not reply.statements else 0
 
 
 def show_answer(reply: AnswerReply, console: Console) -> None:
-    """Print each statement with its citation and follow-up command, or a summary in its short form."""
-    from orca.cli.alerting.digest import show_digest
+    """Print each statement with its citation and follow-up command."""
     from orca.cli.output.response_tables import unreachable_text
     from orca.cli.output.text_layout import clean, wrap
-
-    if reply.digest is not None and not (reply.left_out or reply.model):
-        show_digest(reply.digest, console)
-        return
 
     if not reply.statements:
         for line in wrap(f"no answer: {clean(reply.reason)}", console.width):

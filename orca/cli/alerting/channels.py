@@ -28,18 +28,32 @@ async def _ls(session: Session) -> None:
     argument("address", default="-", metavar="[ADDRESS|@FILE|-]"),
     option("--severity", metavar="SEVERITY", help="Minimum severity: info, warning (default) or error."),
     option("--project", metavar="PROJECT", help="Notify only of this project's alerts."),
+    option("--daily", "daily_at", default="", metavar="HH:MM", help="Also send a summary of the last day then."),
+    option("--time-zone", default="UTC", metavar="ZONE", help="That of --daily, such as Europe/Berlin (default: UTC)."),
     examples=["orca alerts notify add ops json://hooks.example.com/orca --severity error"],
 )
-async def _add(session: Session, name: str, address: str, severity: str | None, project: str | None) -> None:
+async def _add(
+    session: Session,
+    name: str,
+    address: str,
+    *,
+    severity: str | None,
+    project: str | None,
+    daily_at: str,
+    time_zone: str,
+) -> None:
     """Add or replace a channel.
 
     ADDRESS is an Apprise URL (json://host/path, slack://…, mailto://…) and is stored as a secret. By default it is read
     from standard input or a hidden prompt.
     """
+    from msgspec.structs import replace
+
     from orca.model.ids import ChannelName
 
     async with session.client() as client:
-        reply = await client.about_alerts.put_channel(ChannelName(name), _request(name, address, severity, project))
+        request = replace(_request(name, address, severity, project), daily_at=daily_at, time_zone=time_zone)
+        reply = await client.about_alerts.put_channel(ChannelName(name), request)
     show(reply, session.console)
     session.console.note(f"send a test notification with: orca alerts notify test {name}")
 
@@ -115,6 +129,7 @@ def show(reply: ChannelsReply, console: Console) -> None:
         Column("CHANNEL"),
         Column("SEVERITY"),
         Column("PROJECT", shrinks_to=8),
+        Column("DAILY", shrinks_to=5),
         Column("FIRING", is_number=True),
         Column("PENDING", is_number=True),
         Column("BY", shrinks_to=8),
@@ -124,6 +139,7 @@ def show(reply: ChannelsReply, console: Console) -> None:
             clean(one.name),
             one.severity.value,
             clean(one.project or "all"),
+            clean(f"{one.daily_at} {one.time_zone}" if one.daily_at else "-"),
             str(one.firing),
             Cell(str(one.waiting), "yellow" if one.waiting else ""),
             clean(one.created_by),

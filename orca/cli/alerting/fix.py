@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from orca.commands.change_outcome import ChangeOutcome
     from orca.commands.progress import Report
     from orca.model.alert import AlertView
-    from orca.model.remedy import Remedy
+    from orca.model.remedy import RemediesReply, Remedy
 
 
 async def fix(session: Session, name: str, action: str | None, *, is_confirmed: bool) -> int:
@@ -25,16 +25,18 @@ async def fix(session: Session, name: str, action: str | None, *, is_confirmed: 
         alert = await _alert(client, name)
         reply = await client.remedies(alert.id)
         unrelated = {other.id for other in (await client.alerts()).alerts} - {alert.id}
-    remedies = reply.remedies
-    if not remedies:
-        return _report_no_remedy(alert, reply.reason, console)
+    # A guess is applied only by name, so that `--yes` never acts on one.
+    remedies = (*reply.remedies, *reply.to_try)
+    if not (remedies if action else reply.remedies):
+        return _report_no_remedy(reply, console)
     chosen = _select_remedy(remedies, action)
     console.note(f"{alert.id}: {alert.facts[0]}")
     console.note(f"proposed action: {chosen.text}", "bold")
     console.note(f"reason: {chosen.because}", "dim")
     for other in remedies:
         if other is not chosen:
-            console.note(f"alternative: {other.text} (orca alerts fix {alert.id} {other.action.value})", "dim")
+            kind = "to try" if other.is_guess else "alternative"
+            console.note(f"{kind}: {other.text} (orca alerts fix {alert.id} {other.action.value})", "dim")
     if not is_confirmed:
         await _confirm(console)
 
@@ -79,13 +81,13 @@ def _select_remedy(remedies: Sequence[Remedy], wanted: str | None) -> Remedy:
     return found
 
 
-def _report_no_remedy(alert: AlertView, reason: str, console: Console) -> int:
-    """Report that no remedy applies, with the possible causes and the `reason`."""
-    console.problem(f"no safe action applies to {alert.id}; possible causes:", "yellow")
-    for one in alert.causes:
-        console.problem(f"  {one.cause}: {one.command}")
-    if reason:
-        console.problem(reason)
+def _report_no_remedy(reply: RemediesReply, console: Console) -> int:
+    """Say why Orca advises no action, and what there is to try."""
+    console.problem(f"Orca advises no action for {reply.alert}", "yellow")
+    console.problem(reply.reason)
+    for guess in reply.to_try:
+        console.problem(f"to try: {guess.text}; {guess.because}")
+        console.problem(f"  orca alerts fix {reply.alert} {guess.action.value}", "bold")
     return 1
 
 

@@ -4,7 +4,6 @@ import importlib.util
 import os
 import shlex
 import sys
-from contextlib import nullcontext
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -163,7 +162,6 @@ def _offer_packages(console: Console, names: list[str], is_confirmed: bool, *, r
 
 def _get(console: Console, names: list[str], memory_bytes_max: int) -> None:
     from orca.weights.download import default_source, get_model, import_file, import_folder, named_source
-    from orca.weights.download_progress import reporting_growth
     from orca.weights.model_paths import models_dir
 
     folder = models_dir(console.environ)
@@ -172,18 +170,7 @@ def _get(console: Console, names: list[str], memory_bytes_max: int) -> None:
         (import_folder if path.is_dir() else import_file)(path, folder, memory_bytes_max, test=test)
         return
     source = named_source(*names) if names else default_source(memory_bytes_max)
-    has_bars = console.err.isatty() and not (console.as_json or console.is_quiet)
-    if not has_bars:
-        from huggingface_hub.utils import disable_progress_bars
-
-        disable_progress_bars()
-
-    def on_fallback(reason: str) -> None:
-        console.note(f"{reason}\ndownloading the full weights of {source.repository} instead, to convert them")
-
-    console.note(f"downloading {(source.ready or source).repository}")
-    with nullcontext() if has_bars else reporting_growth(folder, console.note):
-        get_model(source, folder, memory_bytes_max, on_fallback, test=test)
+    get_model(source, folder, console.note, memory_bytes_max, test=test)
 
 
 def _test_model(console: Console, memory_bytes_max: int, file: Path) -> None:

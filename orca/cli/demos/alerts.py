@@ -1,8 +1,7 @@
 """`orca demo --break`: deploy failing services and show their alerts.
 
 With Docker, a container exceeds its memory limit. Then a Wasm module exits because a setting is missing. If a language
-model is installed, it summarizes each alert, and another module fails in words that no rule knows. The alerts are the
-real output of `orca alerts show`.
+model is installed, it summarizes each alert. The alerts are the real output of `orca alerts show`.
 """
 
 import platform
@@ -43,9 +42,6 @@ runtime = "wasm"
 module = "./crash.wat"
 """
 _LAST_WORDS: Final = "warning: settings.env is damaged at line 3\nerror: environment variable DATABASE_URL is not set\n"
-_UNFAMILIAR_LOG: Final = (
-    "INFO tax table for 2027 is absent, checkout halted\nWARNING running with development settings\n"
-)
 _CRASH_WAT: Final = """\
 (module
   (import "wasi_snapshot_preview1" "fd_write" (func $write (param i32 i32 i32 i32) (result i32)))
@@ -64,7 +60,6 @@ class AlertsDemo(Demo):
     async def run(self) -> None:
         """Run the demo. Raises OrcaError on failure."""
         from orca.client import open_client
-        from orca.weights.model_paths import find_model
 
         self.say(f"Starting a node in {self.node.directory}", "bold")
         await self.node.start()
@@ -80,15 +75,12 @@ class AlertsDemo(Demo):
             crash = await self._write_crash("crash", _LAST_WORDS)
             what = "a WebAssembly module that lacks a required setting"
             alerts.append(await self._break(client, what, "crash", crash))
-            if find_model(self.console.environ) is not None:
-                shop = await self._write_crash("shop", _UNFAMILIAR_LOG)
-                alerts.append(await self._break(client, "a module whose failure no rule recognizes", "shop", shop))
         if self.console.as_json:
             self.console.data({"alerts": alerts})
 
     async def _break(self, client: NodeClient, what: str, name: str, directory: Path) -> AlertView:
         """Deploy a failing service and show its alert."""
-        from orca.cli.alerting.alerts import explain, show_summary_when_written
+        from orca.cli.alerting.alerts import explain, show_when_written
 
         try:
             alert = await self._wait_for_alert(client, what, name, directory)
@@ -100,8 +92,7 @@ class AlertsDemo(Demo):
 
         alert = (await client.alert_causes(alert.id)).alert
         explain(alert, self.console)
-        if alert.prose is None:
-            await show_summary_when_written(client, alert.id, self.console)
+        await show_when_written(client, alert, self.console)
         return alert
 
     async def _write_crash(self, name: str, log: str) -> Path:

@@ -99,10 +99,8 @@ def _selection_hint(board: ScreenState, news: TopSnapshot) -> tuple[str, str]:
     """Return the most important detail of the selected row, and its style."""
     if board.focus is Pane.ALERTS:
         alert = next((one for one in news.alerts if one.id == board.chosen(Pane.ALERTS, news)), None)
-        if alert is not None and alert.summary is not None:
-            return alert.headline_with_impact, "cyan"
-        if alert is not None and alert.causes:
-            return f"possible cause: {alert.causes[0].cause}: {alert.causes[0].command}", "cyan"
+        if alert is not None:
+            return alert.headline, "cyan"
     if board.focus is Pane.SERVICES and (service := board.service(news)) is not None:
         why = response_tables.why_lines(service, news.at_ms)
         if why:

@@ -5,12 +5,12 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from node.alerts.diagnosis.evidence import suspect_revision
 from node.alerts.diagnosis.impact.measurement import Traffic
 from node.alerts.diagnosis.incident_grouping import is_diagnosable
 from node.alerts.diagnosis.observations import Observation
-from node.alerts.summaries.brief import listed
+from node.alerts.templates import listed
 from node.core.redaction import quotable
+from node.monitoring.alert_rules import SPECS
 from node.monitoring.alert_rules.services import ERROR_SHARE, LATENCY_P95
 from orca.model.alert import AlertImpact, AlertRule, AlertView
 from orca.model.event import NodeEvent, Severity
@@ -18,6 +18,7 @@ from orca.model.ids import ServiceId, SpecRevision, display_name
 from orca.model.units import WallMs, format_duration
 
 PATHS_MAX: Final = 3
+RUNNING_MS: Final = 60_000
 SLOW_HARM: Final = 0.4
 """The harm of a slow request, where that of a failed one is 1."""
 DOWN_HARM: Final = 0.5
@@ -58,6 +59,12 @@ def with_impact(
         names = listed([display_name(service) for service in down])
         sentences.append(f"No replica of {names} is ready.")
 
+    # Such an alert stays open for a while, in case the failure recurs.
+    seen = observed.get(alert.service) if alert.service and SPECS[alert.rule].calm_s else None
+    is_running_again = seen is not None and alert.last_ms < seen.ready_ms < seen.now_ms - RUNNING_MS
+    if is_running_again:
+        sentences.append(f"{alert.subject} has been running for over a minute since it last failed.")
+
     serving_revision = None
     if services and alert.root_service is not None and alert.root_service in observed:
         serving_revision, sentence = _old_revision(observed[alert.root_service])
@@ -66,7 +73,8 @@ def with_impact(
     text = " ".join(filter(None, sentences))
     if not text:
         return alert
-    return replace(alert, impact=replace(impact, text=text, is_down=bool(down), serving_revision=serving_revision))
+    impact = replace(impact, text=text, is_down=bool(down), serving_revision=serving_revision)
+    return replace(alert, impact=replace(impact, is_running_again=is_running_again))
 
 
 def by_impact(alerts: Iterable[AlertView]) -> list[AlertView]:
@@ -137,14 +145,12 @@ def _where(paths: tuple[str, ...], traffic: Traffic) -> str:
 
 
 def _old_revision(seen: Observation) -> tuple[SpecRevision | None, str]:
-    """Return the revision that serves in place of the failing one, and a sentence if a deploy is involved."""
+    """Return the revision that serves in place of the failing one, if any, and a sentence about it."""
     ready = [replica.revision for replica in seen.view.allocations if replica.is_ready]
     old = [revision for revision in ready if revision < seen.revision]
     if old:
         partly = "" if len(old) >= seen.view.replicas else f" on {len(old)} of {seen.view.replicas} replicas"
         return max(old), f"The old revision {max(old)} still serves{partly}."
-    if set(ready) == {seen.revision} and suspect_revision(seen) is not None:
-        return None, f"Revision {seen.revision} of {seen.name} has replaced the old one."
     return None, ""
 
 

@@ -76,7 +76,7 @@ const REMEDIES = {
 export function confirmRemedy(alert, remedy) {
   const note = `dashboard fix of ${alert.id}: ${remedy.text}`;
   openDialog({
-    title: "Apply this fix?",
+    title: remedy.is_guess ? "Try this? It is only a guess." : "Apply this fix?",
     body: () => [el("p", el("strong", capitalize(remedy.text))), el("p", capitalize(remedy.because))],
     confirm: "Apply fix",
     done: "Change started. Check that the service recovers.",

@@ -6,6 +6,7 @@ import { printable } from "../app/format.js";
 import { usePoll } from "../app/polling.js";
 import { alertLink, route } from "../app/router.js";
 import { computed, el } from "../app/vue.js";
+import { modelSummary } from "./alert-list.js";
 import { card, filterSelect, link, loaded, withCode } from "./basics.js";
 
 const HOUR_MS = 3_600_000;
@@ -21,8 +22,9 @@ const PERIODS = [
 export function useDigest() {
   const hours = computed(() => Number(route.query.hours));
   const path = computed(() => {
-    const period = hours.value > 0 ? { since_ms: Math.round(Date.now() - hours.value * HOUR_MS) } : {};
-    return withQuery("/v1/alerts/summary", period);
+    const since_ms = Math.round(Date.now() - hours.value * HOUR_MS);
+    const utc_offset_s = -60 * new Date().getTimezoneOffset();
+    return withQuery("/v1/alerts/summary", hours.value > 0 ? { since_ms, utc_offset_s } : {});
   });
   return usePoll(() => path.value, 5000);
 }
@@ -34,13 +36,20 @@ function section(title, statements, format = withUserNames) {
   return statements.length > 0 && el("li", el("strong", title), statements.map(line));
 }
 
+/** The model's words or, until there are any, the same facts as a list. */
+export function overviewText({ headline, facts = [], prose, is_pending }) {
+  const list = !prose?.text && facts.map((fact) => el("p.fact", withUserNames(printable(fact))));
+  return [el("p", el("strong", headline)), list, modelSummary(prose, is_pending)];
+}
+
 function content(digest) {
-  // Without a period, the list below this card already says what is broken.
+  // The sections have the facts of a period in more detail. Without one, the list below this card has the details.
+  const overview = route.query.hours ? { ...digest.overview, facts: [] } : digest.overview;
   const broken = route.query.hours ? digest.broken : [];
   const gaps = digest.gaps.map((gap) => el("p.muted", printable(gap)));
   return el(
     "ul.items.digest",
-    el("li", el("p", digest.headline), gaps),
+    el("li", overviewText(overview), gaps),
     section("Do first", digest.first_step ? [digest.first_step] : [], withCode),
     section("Broken", broken),
     section("Changed", digest.changed),

@@ -1,4 +1,4 @@
-// Alerts with their summaries.
+// Alerts with their findings.
 
 import { withUserNames } from "../app/cluster.js";
 import { capitalize, printable, serviceName } from "../app/format.js";
@@ -29,23 +29,19 @@ export function alertBadges(alert) {
   ];
 }
 
-/** The rules' finding, and below it a model's summary. An alert without a finding is described by its first facts. */
-export function alertSummary({ summary, facts, prose }) {
-  const finding = summary?.text ?? facts.slice(0, 2).join(" ");
-  return [el("p.summary", withCode(printable(finding))), modelSummary(prose, summary?.is_pending)];
+/** The rules' finding, which includes the impact. An alert without one is described by its first facts. */
+export function alertFinding({ summary, facts }) {
+  return el("p.summary", withCode(printable(summary?.text ?? facts.slice(0, 2).join(" "))));
 }
 
-/** A model can be led by what clients got into a log, so nothing in its text becomes code or a link. */
-function modelSummary(prose, isPending) {
+/** What a model has written, with its label. Nothing in it becomes code or a link. */
+export function modelSummary(prose, isPending) {
   if (isPending) return el("p.model-summary", muted("A model is writing a summary…"));
   if (!prose) return null;
   if (!prose.text) return el("p.model-summary", muted(`The model wrote no summary: ${printable(prose.note ?? "")}`));
-  const label = el("span.tag.model", `Summary by the model ${prose.model}, which may be wrong`);
-  return el("p.model-summary", label, " ", printable(prose.text));
+  const label = el("span.tag.model", `Summary by the model ${prose.model}`);
+  return el("p.model-summary", label, " ", withUserNames(printable(prose.text)));
 }
-
-/** What the incident does to users now. It names paths that clients chose, so nothing in it becomes a link. */
-export const alertImpact = ({ impact }) => impact && el("p.impact", el("strong", printable(impact.text)));
 
 export function alertList(alerts) {
   const item = (alert) =>
@@ -58,8 +54,7 @@ export function alertList(alerts) {
         alertBadges(alert),
         el("span.push", muted(time(alert.since_ms))),
       ),
-      alertImpact(alert),
-      alertSummary(alert),
+      alertFinding(alert),
       alert.state === "firing" &&
         MANUAL_SECTIONS[alert.rule] &&
         el("p", muted("Manual: ", withManualLinks(MANUAL_SECTIONS[alert.rule]))),

@@ -1,4 +1,4 @@
-// One alert: its summary, impact, fixes, a model's account, the incident report and possible causes.
+// One alert: its finding, a model's summary, fixes, the incident report and causes.
 
 import { withQuery } from "../app/api.js";
 import { cluster, nodeName, servicesOfAlert, withUserNames } from "../app/cluster.js";
@@ -7,7 +7,7 @@ import { usePoll } from "../app/polling.js";
 import { logsLink, nodeLink, route } from "../app/router.js";
 import { component, computed, el } from "../app/vue.js";
 import { confirmAcknowledge, confirmEndSilence, confirmRemedy, confirmSilence } from "../components/alert-actions.js";
-import { alertBadges, alertImpact, alertSummary, alertTitle, alertTone } from "../components/alert-list.js";
+import { alertBadges, alertFinding, alertTitle, alertTone, modelSummary } from "../components/alert-list.js";
 import {
   button,
   card,
@@ -53,14 +53,15 @@ function evidenceCard(alert) {
 }
 
 function causesCard(causes) {
-  const item = ({ cause, because, command }) =>
+  const item = ({ cause, because, command, advice, is_observed }) =>
     el(
       "li",
-      el("strong", sentence(cause)),
+      el("div.row", tag(is_observed ? "Observed" : "Guess"), el("strong", sentence(cause))),
       because && el("p.muted", sentence(because)),
+      advice && el("p", sentence(advice)),
       command && el("code.command", command),
     );
-  return card("Possible causes", el("ol.items", causes.map(item)), el("span.muted", "Most likely first"));
+  return card("Causes", el("ol.items", causes.map(item)), el("span.muted", "A guess may be wrong"));
 }
 
 function fixesCard(alert, remedies) {
@@ -68,12 +69,15 @@ function fixesCard(alert, remedies) {
     el(
       "li.fix",
       el("div", el("strong", sentence(remedy.text)), el("p.muted", sentence(remedy.because))),
-      button("Apply fix", () => confirmRemedy(alert, remedy), { role: "deployer", kind: index === 0 ? "primary" : "" }),
+      button(remedy.is_guess ? "Try" : "Apply fix", () => confirmRemedy(alert, remedy), {
+        role: "deployer",
+        kind: index === 0 && !remedy.is_guess ? "primary" : "",
+      }),
     );
-  const list = (reply) => {
-    if (reply.remedies.length > 0) return el("ul.items", reply.remedies.map(item));
-    return el("div.card-body", el("p", "No automatic fix applies to this alert. ", withCode(printable(reply.reason))));
-  };
+  const list = ({ remedies: advised, to_try = [], reason }) => [
+    advised.length === 0 && el("div.card-body", el("p", "Orca advises no action. ", withCode(printable(reason)))),
+    el("ul.items", [...advised, ...to_try].map(item)),
+  ];
   return card("Fix", loaded(remedies, list));
 }
 
@@ -93,7 +97,7 @@ function impactCard(alert) {
   const services = servicesOfAlert(alert);
   const list = facts([
     ["Root node", alert.root_node && link(nodeLink(alert.root_node), alert.root_node)],
-    ["Root service", root && row(root)],
+    [alert.causes?.[0]?.is_observed ? "Root service" : "Suspected root", root && row(root)],
     ["Affected", services.filter((id) => id !== root).map(row)],
   ]);
   return (alert.root_node || services.length > 0) && card("Impact", el("div.card-body", list));
@@ -161,8 +165,8 @@ export default component(["id"], (props) => {
         "section.card.headline",
         { class: alertTone(alert) },
         !isFiring && alert.summary && el("p.small", "This alert has resolved. While it fired, the diagnosis was:"),
-        alertImpact(alert),
-        alertSummary(alert),
+        alertFinding(alert),
+        modelSummary(alert.prose, alert.summary?.is_pending),
       ),
       el(
         "div.columns.main-side",

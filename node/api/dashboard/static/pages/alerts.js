@@ -34,7 +34,7 @@ const SILENCE_COLUMNS = [
 
 function list({ alerts }) {
   const found = alerts.filter((alert) =>
-    matches([alertTitle(alert), alert.impact?.text, alert.summary?.text, ...alert.facts].join(" "), route.query.q),
+    matches([alertTitle(alert), alert.summary?.text, ...alert.facts].join(" "), route.query.q),
   );
   if (found.length === 0) return empty(alerts.length > 0 ? "No alerts match" : "No alerts are firing");
   const footer = el(

@@ -8,15 +8,14 @@ import msgspec
 import trio
 
 from node.alerts.summaries.chat_request import (
+    Message,
     Parameter,
     Request,
     rejected_parameter,
-    request_of,
     text_of,
     without_parameters,
 )
 from node.alerts.summaries.endpoint_error import error_message
-from node.alerts.summaries.prompt import Prompt
 from orca.client.stream_parser import SseParser
 from orca.client.tls import tls_connector
 from orca.config import SummarySection
@@ -47,12 +46,13 @@ class EndpointWriter:
         """The model's name at the endpoint."""
         return self._config.model
 
-    async def write(self, prompt: Prompt) -> str:
+    async def write(self, prompt: str) -> str:
         """Return the model's response. Raises OrcaError."""
+        request = Request(model=self.name, messages=(Message(role="user", content=prompt),))
         chunks: list[str] = []
         try:
             with trio.fail_after(self._config.timeout_s):
-                await self._ask(request_of(prompt, self.name), chunks.append)
+                await self._ask(request, chunks.append)
         except trio.TooSlowError as error:
             raise NotAvailableError(f"no complete response within {self._config.timeout_s:g}s") from error
         except (OSError, trio.BrokenResourceError) as error:
