@@ -219,4 +219,5 @@ def _restart(alert: AlertView, service: ServiceView, spec: ServiceSpec, *, is_at
 
     # A restart empties a tmpfs, and would find the same data in a volume.
     may_help = _kind(alert) in _MAY_BE_STUCK and not (spec.mounts and alert.rule is AlertRule.ERROR_SURGE)
-    return guess if is_at_fault and may_help else None
+    is_unchanged = all(change.support is ChangeSupport.UNRELATED for change in alert.changes)
+    return guess if is_at_fault and may_help and is_unchanged else None

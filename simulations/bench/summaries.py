@@ -43,7 +43,7 @@ def recorded_facts(directory: Path) -> dict[str, tuple[str, ...]]:
 
 def _facts_of(recording: Any) -> tuple[str, ...]:
     if "incident" not in recording:
-        return tuple(recording[NIGHT_SUMMARY]["overview"].get("facts", ()))
+        return tuple(recording["period_summary"]["overview"].get("facts", ()))
     return overview_of(msgspec.convert(recording["alerts"], tuple[AlertView, ...])).facts
 
 

@@ -28,7 +28,7 @@ CATALOG: Final = (
         kind=CauseKind.PORT_IN_USE,
         cause="its port is in use by another program",
         command="orca ps",
-        phrases=("address already in use", "address in use", "eaddrinuse", "port is already", "port already in use"),
+        phrases=("address already in use", "address in use", "eaddrinuse", "port is already", "failed listening"),
     ),
     OutputCause(
         kind=CauseKind.DEPENDENCY_UNREACHABLE,

@@ -37,7 +37,8 @@ _LEVEL: Final = re.compile(
     re.IGNORECASE,
 )
 _LEVEL_WITHIN: Final = 80
-_LEVEL_WEIGHTS: Final = {"fatal": 1.2, "error": 1.0, "warning": 0.45, "category": 0.3, "info": 0.25}
+WARNING_WEIGHT: Final = 0.45
+_LEVEL_WEIGHTS: Final = {"fatal": 1.2, "error": 1.0, "warning": WARNING_WEIGHT, "category": 0.3, "info": 0.25}
 _EXCEPTION: Final = re.compile(
     r"^(?:Caused by: |Uncaught )?(?:(?:[\w$]+\.)*\w*(?:Error|Exception)|\w+(?:\.\w+)*\.(?:errors|exceptions)\.\w+)"
     r"(?::| \[|$)"
@@ -135,9 +136,9 @@ def informative_lines(texts: Iterable[str], earlier: Iterable[str] | None = None
         weight = _weight(text)
         if number <= ready and _is_remark(text, weight):
             weight = min(weight, _TOLERATED_WEIGHT)
-        elif gave_up and weight == _LEVEL_WEIGHTS["warning"]:
+        elif gave_up and weight == WARNING_WEIGHT:
             weight = 1.0  # the last attempt, which was only logged as a warning
-        elif weight == _LEVEL_WEIGHTS["warning"] and earlier is not None and key not in background:
+        elif weight == WARNING_WEIGHT and earlier is not None and key not in background:
             weight = NEW_WARNING_WEIGHT if repeats[key] >= _REPEATS_MIN else weight
         gave_up = _GAVE_UP.search(text) is not None
         matches = _matches(quote) if weight >= SUSPECT_WEIGHT else ()

@@ -53,7 +53,7 @@ def diagnose(service: ServiceId, project: Project) -> Diagnosis:
 
     found = with_changes(found, seen, project)
     if (cure := ending_revision(found, seen, project)) is not None:
-        sighting = f"No request has failed since revision {cure.view.revision} of {cure.name} took over."
+        sighting = f"No request has been affected since revision {cure.view.revision} of {cure.name} took over."
         return Diagnosis(root=service, causes=(), is_recovering=True, sightings=(sighting,))
     found = replace(found, earlier_changes=tuple(earlier_changes(seen, found.changes, project)))
     return _with_sightings(found, involved)

@@ -4,7 +4,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from node.alerts.diagnosis.cause_ranking import log_causes
-from node.alerts.diagnosis.log_analysis import NEW_WARNING_WEIGHT, SUSPECT_WEIGHT, Line
+from node.alerts.diagnosis.log_analysis import NEW_WARNING_WEIGHT, SUSPECT_WEIGHT, WARNING_WEIGHT, Line
 from node.alerts.diagnosis.observations import SLOW_RULES, Observation
 from node.alerts.diagnosis.result import Diagnosis
 from node.alerts.log_message import is_message, message_of, stable_text
@@ -56,8 +56,7 @@ def sightings_of(
 ) -> Iterator[str]:
     """Yield the sentences about `involved`, given their `quoted_lines`."""
     for seen, line in lines:
-        since = ", as it did before the failure" if line.is_background else ""
-        yield f"{seen.name} logs {quoted(line.text)}{since}."
+        yield f"{seen.name} logs {quoted(line.text)}."
 
     root = next((seen for seen in involved if seen.view.id == found.root), involved[0])
     if found.start_error:
@@ -86,8 +85,12 @@ def _own_errors(seen: Observation) -> list[Line]:
     """Return the service's best line, and the complaints just before it. Those often give its reason."""
     logs = log_causes(seen.name, seen.lines, has_exited=seen.has_exited)
     best = [line for line in seen.lines if line.text == logs.line and logs.is_error and not line.is_background]
-    lead_up = [line for line in seen.lines if line.is_lead_up and line.weight >= NEW_WARNING_WEIGHT]
-    return best + lead_up if best else []
+    if not best:
+        return []
+
+    lead_up = [line for line in seen.lines if line.is_lead_up and line.weight >= WARNING_WEIGHT]
+    last_words = best[0].index - 1 if seen.has_exited else None
+    return best + [line for line in lead_up if line.weight >= NEW_WARNING_WEIGHT or line.index == last_words]
 
 
 def _repeated_messages(involved: Sequence[Observation]) -> Iterator[tuple[Observation, Line]]:

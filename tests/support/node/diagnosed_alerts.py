@@ -2,7 +2,7 @@
 
 from msgspec.structs import replace
 
-from node.alerts.diagnosis.summary_parts import alert_brief
+from node.alerts.diagnosis.headline import alert_headline
 from node.alerts.report.builder import Readings, build_report
 from orca.model.alert import AlertSummary, SummaryAuthor
 from simulations.bench.incidents import Incident, diagnosed_alert, diagnosis_of
@@ -11,8 +11,8 @@ from simulations.bench.incidents import Incident, diagnosed_alert, diagnosis_of
 def alert_with_log(output):
     incident = Incident(name="", rule="crash-loop", cause="", exit_code=1, output=tuple(output))
     alert = diagnosed_alert(incident)
-    brief = alert_brief(alert, diagnosis_of(incident))
-    return replace(alert, summary=AlertSummary(text=brief.template, by=SummaryAuthor.TEMPLATE), failure=brief.log)
+    headline = alert_headline(alert, diagnosis_of(incident))
+    return replace(alert, summary=AlertSummary(text=headline.text, by=SummaryAuthor.TEMPLATE))
 
 
 def report_of(alert):

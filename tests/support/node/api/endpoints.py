@@ -162,7 +162,7 @@ class Endpoints:
         )
         reports = ReportReader(fake, replicas, series, fake.secrets.readable_by, lambda _, text: text)
         details = AlertDetails(self.alerts, reports)
-        fake.write_summaries = partial(summarizer.run, details.incident)
+        fake.write_summaries = summarizer.run
         firing = OpenAlerts()
         registries = RegistryEndpoints(fake.registries, fake.secrets, fake, fake)
         reader = RouteReader()

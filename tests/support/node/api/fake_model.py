@@ -25,13 +25,13 @@ class FakeModel:
 
 
 class FakeWriter:
-    """Writes `text`, or raises `error`. With `proceed`, it first waits for that event."""
+    """Writes `text` or else `restated` facts, or raises `error`. With `proceed`, it first waits for that event."""
 
     is_external = False
 
     def __init__(self, name="large"):
         self.name = name
-        self.text = "This means that the program gives up."
+        self.text = ""
         self.error = None
         self.proceed = None
         self.asked = []
@@ -42,4 +42,10 @@ class FakeWriter:
             await self.proceed.wait()
         if self.error is not None:
             raise self.error
-        return self.text
+        return self.text or restated(prompt)
+
+
+def restated(prompt):
+    """Return what a faithful model writes of the facts in a prompt."""
+    facts = prompt.rpartition("Facts:")[2].split("\n- ")[1:]
+    return " ".join(f"Currently, {fact}" for fact in facts)

@@ -7,7 +7,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from node.alerts.diagnosis.summary_parts import alert_brief
+from node.alerts.diagnosis.headline import alert_headline
 from node.alerts.remediation_policy import allowed
 from node.alerts.remedies import remedies_of, why_no_remedy
 from orca.config import AutoRemediateSection
@@ -33,7 +33,6 @@ def offered(
     completed: tuple[int, ...] = (1, 2),
     ready: bool = True,
     causes=(),
-    severity: Severity = Severity.WARNING,
     **fields: Any,
 ) -> tuple[Remedy, ...]:
     """For an alert that began after revision 3 was deployed."""
@@ -41,7 +40,7 @@ def offered(
     alert = AlertView(
         id=f"{rule.value}:default/web",
         rule=rule,
-        severity=severity,
+        severity=Severity.WARNING,
         state=AlertState.FIRING,
         subject="web",
         since_ms=NOW_MS,
@@ -76,7 +75,7 @@ def actions(rule: AlertRule, **fields: Any) -> list[str]:
         (R.QUEUE_FULL, {"ready": False}, ["rollback"]),
         (R.QUEUE_FULL, {"singleton": {}, "deploy": STOP_FIRST}, ["rollback"]),
         (R.SLOW_ANSWERS, {"support": S.POSSIBLE}, []),
-        (R.SLOW_ANSWERS, {"support": S.POSSIBLE, "severity": Severity.ERROR}, ["restart"]),
+        (R.SLOW_ANSWERS, {"support": S.UNRELATED}, ["restart"]),
         (R.WORK_STALLED, {}, ["rollback"]),
         (R.WORK_STALLED, {"support": S.POSSIBLE}, ["restart"]),
         (R.UNHEALTHY, {}, ["rollback"]),
@@ -120,7 +119,9 @@ def test_resolved_or_stopped_alert_has_no_actions() -> None:
 
 
 def caused_by(kind, fix=None):
-    cause = PossibleCause(cause="", because="", command="orca logs web", kind=kind)
+    cause = PossibleCause(
+        cause="", because="", command="orca logs web", kind=kind, is_observed=kind is not CauseKind.OTHER
+    )
     return (cause if fix is None else cause.fixed_by(fix),)
 
 
@@ -129,13 +130,14 @@ def caused_by(kind, fix=None):
     [
         (CauseKind.CPU_LIMIT, None, ["scale"]),
         (CauseKind.CONNECTION_LIMIT, None, []),
-        (CauseKind.OPEN_FILES_LIMIT, None, ["restart"]),
+        (CauseKind.PROCESS_LIMIT, None, ["restart"]),
         (CauseKind.APPLICATION_ERROR, ROLL_BACK, ["rollback"]),
         (CauseKind.INVALID_CONFIG, None, []),
     ],
 )
 def test_action_follows_the_cause(kind, fix, expected):
-    assert actions(R.SLOW_ANSWERS, causes=caused_by(kind, fix)) == expected
+    support = S.LIKELY if fix else S.UNRELATED
+    assert actions(R.SLOW_ANSWERS, causes=caused_by(kind, fix), support=support) == expected
 
 
 def test_text_of_a_command_decides_nothing():
@@ -146,11 +148,7 @@ def test_text_of_a_command_decides_nothing():
 
 @pytest.mark.parametrize(
     ("kind", "reason"),
-    [
-        (CauseKind.AUTHENTICATION, "same credentials"),
-        (CauseKind.DISK_FULL, "no space"),
-        (CauseKind.LOCKED, "same lock"),
-    ],
+    [(CauseKind.DISK_FULL, "no space"), (CauseKind.REPLICATION, "same standbys")],
 )
 @pytest.mark.parametrize("rule", [R.ERROR_SURGE, R.SLOW_ANSWERS, R.UNHEALTHY, R.QUEUE_FULL])
 def test_cause_outside_the_replicas_has_no_action_even_after_a_deploy(rule, kind, reason):
@@ -181,9 +179,9 @@ def test_only_a_confirmed_change_is_rolled_back_unattended(support):
 def test_no_fix_rules_out_what_it_advises():
     wordings = ("restart", "roll ?back", "scale|(more|add) replicas(?! make it worse)")
     fixes = [msgspec.structs.replace(ROLL_BACK, action=action) for action in RemedyAction]
-    for kind, fix, node in product(CauseKind, (*fixes, None), ("", "n1")):
+    for kind, fix, node in product(set(CauseKind) - {CauseKind.OTHER}, (*fixes, None), ("", "n1")):
         alert = surge(causes=caused_by(kind, fix), root_node=node, facts=("It fails.",))
-        advice = alert_brief(alert, None).next_step
+        advice = alert_headline(alert, None).next_step
         refusal = why_no_remedy(alert)
         for wording in wordings:
             assert not all(re.search(wording, text, re.IGNORECASE) for text in (refusal, advice)), (refusal, advice)

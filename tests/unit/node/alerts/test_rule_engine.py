@@ -301,17 +301,6 @@ def test_service_removal_counts_as_a_change() -> None:
     assert history.at(50)[AlertRule.CRASH_LOOP].change == "web was removed by ann"
 
 
-def test_another_alert_of_the_service_is_similar_if_it_had_the_same_likeliest_cause() -> None:
-    history = History()
-    for at_s in (10, 20, 30):
-        history.crash(at_s)
-    history.tell(5000, K.ALLOCATION_FAILED, "web.1 failed for good", allocation="a")
-    history.tell(4999, K.ALLOCATION_EXITED, "web.1 ended: exit code 1", allocation="a", code=1)
-    alerts = history.at(5001)
-    assert alerts[AlertRule.CRASH_LOOP].causes[0] == alerts[AlertRule.COPY_FAILED].causes[0]
-    assert [one.alert for one in alerts[AlertRule.COPY_FAILED].earlier] == ["crash-loop:default/web"]
-
-
 def test_application_error_on_a_gpu_raises_no_alert_but_a_lost_device_does() -> None:
     history = History()
     history.tell(1, K.GPU_FAULT, service=None, severity=fault_severity(31))

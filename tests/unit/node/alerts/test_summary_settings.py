@@ -3,18 +3,18 @@
 from types import SimpleNamespace
 
 import pytest
-from msgspec.structs import replace
 
+from node.alerts.notifications.templates import describe
 from node.alerts.notifier_data_access import NodeAdapter
 from node.alerts.setup import _writer
+from node.alerts.summaries.alert_facts import overview_of
 from node.alerts.summaries.summarizer import Summarizer
 from orca.config import AiSection, SummarySection
 from orca.errors import NotAvailableError
-from orca.model.alert import AlertProse
+from tests.support.node.api.fake_node import FakeControl
 from tests.support.node.diagnosed_alerts import alert_with_log
 
 ENDPOINT = SummarySection(url="http://127.0.0.1:1/v1", model="large")
-SUMMARY = AlertProse(model="large", text="The password swordfish is wrong.")
 
 
 @pytest.mark.parametrize(
@@ -25,30 +25,31 @@ def test_endpoint_replaces_the_local_model_unless_ai_is_off(config, model):
     assert Summarizer(_writer(config, SimpleNamespace(name="local"))).model == model
 
 
-async def follow_up(*, notify, readable_by=lambda _: ("swordfish",)):
-    """Return the summary that a channel of the project `default` gets."""
+def adapter_with(*, notify=True, readable_by=lambda _: ("swordfish",)):
+    """Return the notifier's view of a node whose one alert quotes a secret."""
 
-    async def causes(caller, query):
-        assert caller.projects == ("default",)
-        return SimpleNamespace(alert=replace(alert_with_log(["ERROR x"]), prose=SUMMARY))
+    async def diagnose(_situation):
+        return (alert_with_log(["ERROR the password swordfish is wrong"]),)
 
-    details = SimpleNamespace(causes=causes, queries=SimpleNamespace(summarizer=SimpleNamespace(model="large")))
+    queries = SimpleNamespace(diagnoser=SimpleNamespace(diagnose=diagnose), overview=overview_of)
     secrets = SimpleNamespace(readable_by=readable_by)
-    adapter = NodeAdapter(
-        None, None, None, None, None, details, secrets, None, None, sends_summaries=notify, announcements=tuple
-    )
-    channel = SimpleNamespace(project="default")
-    alert = await adapter.examine("crash-loop:default/web", channel)
-    return alert and alert.prose and alert.prose.text
+    return NodeAdapter(None, None, None, FakeControl(), None, queries, secrets, None, None, notify, tuple)
 
 
-async def test_summary_follows_a_notification_only_on_request():
-    assert await follow_up(notify=ENDPOINT.notify) is None
-    assert await follow_up(notify=True) == "The password [redacted] is wrong."
+def test_summary_follows_a_notification_unless_that_is_turned_off():
+    alerts = [alert_with_log(["ERROR x"])]
+    assert adapter_with(notify=SummarySection().notify).overview(alerts).facts == ("web keeps restarting.",)
+    assert adapter_with(notify=False).overview(alerts) is None
 
 
-async def test_summary_is_not_sent_if_it_cannot_be_redacted():
-    def no_data_key(service):
-        raise NotAvailableError("no data key here")
+def no_data_key(_service):
+    raise NotAvailableError("no data key here")
 
-    assert await follow_up(notify=True, readable_by=no_data_key) is None
+
+@pytest.mark.parametrize("readable_by", [lambda _: ("swordfish",), no_data_key])
+async def test_neither_a_notification_nor_its_summary_has_a_secret(readable_by):
+    adapter = adapter_with(readable_by=readable_by)
+    (alert,) = await adapter.diagnose((), (), "default")
+
+    assert "swordfish" not in "\n".join(describe(alert))
+    assert "password" not in str(adapter.overview([alert]))

@@ -103,7 +103,7 @@ def test_unmeasured_value_is_reported_as_unknown() -> None:
     assert "is unknown: too few requests" in sentences(asked("why is web slow?", well()))
 
 
-def test_crash_loop_answer_has_exit_code_cause_and_logs() -> None:
+def test_crash_loop_answer_has_exit_code_and_logs_but_no_guess() -> None:
     events = tuple(
         event(kind, 60 - at, f"web.1{words}: exit code 3", allocation=AllocationId("a"), exit_code=code)
         for at in range(0, 30, 10)
@@ -117,7 +117,7 @@ def test_crash_loop_answer_has_exit_code_cause_and_logs() -> None:
     text = sentences(reply)
     assert "exited 3 times in the last 1d, most recently 40s ago with exit code 3." in text
     assert "replica of web is not ready." in text
-    assert "Possible cause: the program exited with an error (exit code 3)." in text
+    assert "cause" not in text
     assert "orca logs web --tail 50" in {one.command for one in reply.statements}
 
 

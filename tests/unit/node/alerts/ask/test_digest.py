@@ -21,7 +21,7 @@ NIGHT = period_between(at(-6), at(8), NOW_MS)
 DIAGNOSED = {
     "summary": AlertSummary(text="", by=SummaryAuthor.TEMPLATE),
     "root_service": "default/db",
-    "causes": (PossibleCause(cause="db is stopped", because="", command=""),),
+    "causes": (PossibleCause(cause="db is stopped", because="", command="", is_observed=True),),
 }
 
 
@@ -57,7 +57,7 @@ def test_period_is_read_on_the_clock_of_the_asker(questions, offset_hours, hours
     question = parse_conversation(questions[:-1], questions[-1], KNOWN)
     assert question.is_summary
     period = asked_period(question.time_range, question.span_s, NOW_MS, round(offset_hours * 3600))
-    assert period == (*map(at, hours), text)
+    assert period[:3] == (*map(at, hours), text)
 
 
 def test_alerts_of_one_root_are_one_incident_with_the_change_before_it():
@@ -66,12 +66,26 @@ def test_alerts_of_one_root_are_one_incident_with_the_change_before_it():
     assert found.headline == "1 incident is recorded between 16h and 2h ago. No alerts are firing now."
     assert texts(found.broken) == [
         (
-            "api began to return errors 8h ago. The incident included web. It was over after 2h. "
-            "Possible cause: db is stopped."
+            "api began to return errors 8h ago, and that ended after 2h. The incident included web. "
+            "The cause at the time: db is stopped."
         )
     ]
     assert texts(found.changed) == ["db was stopped by ci, 8h6m ago.", "blog was stopped by ci, 5h ago."]
     assert found.first_step is None
+
+
+def test_facts_of_a_night_have_its_times_of_day_and_no_guess():
+    guess = (PossibleCause(cause="a file is missing", because="", command=""),)
+    still_open = alert("web", since_ms=at(5), **(DIAGNOSED | {"causes": guess, "root_service": None}))
+    night = period_between(at(-6), at(8), NOW_MS, 3600)
+
+    found = summarize(night, ended("api", 2, 3, **DIAGNOSED), still_open, events=(stop("db", 1.9),))
+
+    assert found.overview.facts == (
+        "web began to return errors at 06:00, and its alert is still open.",
+        "api began to return errors at 03:00, and that ended after 1h. The cause at the time: db is stopped.",
+        "db was stopped by ci, at 02:54.",
+    )
 
 
 def test_change_before_the_worst_incident_is_not_displaced_by_newer_ones():
@@ -84,14 +98,14 @@ def test_change_before_the_worst_incident_is_not_displaced_by_newer_ones():
 def test_earlier_occurrence_does_not_get_the_present_cause():
     earlier = EarlierRun(alert="error-surge:default/web", since_ms=at(1), until_ms=at(2))
     found = summarize(NIGHT, alert(since_ms=at(9), earlier=(earlier,), **DIAGNOSED))
-    assert texts(found.broken) == ["web began to return errors 9h ago. It was over after 1h."]
+    assert texts(found.broken) == ["web began to return errors 9h ago, and that ended after 1h."]
 
 
 def test_first_step_skips_what_someone_has_taken_on_and_no_alert_is_hidden():
     taken = alert("a", acknowledged=AlertDeed(by="ci", at_ms=1))
-    found = summarize(None, taken, *(alert(name, next_step="Fix the code.") for name in "bcdefg"))
+    found = summarize(None, taken, *(alert(name, next_step="Fix the code.") for name in "bcdefghijkl"))
     assert found.first_step.text == "Look at b first. Fix the code."
-    assert found.broken[-1].text == "2 more: f, g."
+    assert found.broken[-1].text == "Further incidents involved k and l."
 
 
 def test_period_that_was_not_fully_read_says_so():

@@ -15,11 +15,18 @@ from orca.model.node_loss_view import LossImpact, LossTopic
 from tests.support.orca.commands.views import NOW_MS, OBSERVATION
 from tests.unit.node.alerts.ask.test_answer_builder import sentences
 from tests.unit.node.alerts.ask.test_checks import FACTS, KNOWN, loss_facts, said
-from tests.unit.node.alerts.diagnosis.test_root_cause import LOOP, alert
+from tests.unit.node.alerts.diagnosis.test_root_cause import LOOP, SURGE, alert
 
 CHANGE = RecentChange(
-    service="crm/api", revision=2, at_ms=NOW_MS - 360_000, key="env.A", text="A was set", support=ChangeSupport.LIKELY
+    service="crm/api",
+    revision=2,
+    at_ms=NOW_MS - 360_000,
+    key="env.A",
+    text="A was set",
+    support=ChangeSupport.LIKELY,
+    reason="only that revision fails",
 )
+BLAMED = "The evidence points to it for the failure of crm/api: only that revision fails."
 OUTAGE = replace(alert(LOOP, "crm/api", NOW_MS - 300_000), service="crm/api", changes=(CHANGE,))
 
 
@@ -28,10 +35,10 @@ OUTAGE = replace(alert(LOOP, "crm/api", NOW_MS - 300_000), service="crm/api", ch
     ("text", "start"),
     [
         ("What should I do first?", "Look at crm/api first."),
-        ("will restarting it help?", "Orca does not propose a restart"),
+        ("will restarting it help?", "Orca does not advise a restart"),
         ("when did it go down?", "crm/api began to restart repeatedly 5m ago"),
         ("how long has it been failing?", "crm/api began to restart repeatedly 5m ago"),
-        ("did a deploy cause it?", "A change probably broke crm/api: A was set, 6m ago."),
+        ("did a deploy cause it?", f"6m ago, A was set. {BLAMED}"),
         ("was it the metrics release?", "No evidence points to shop/metrics."),
         ("are customers affected?", "Affected: crm/api."),
         ("where does it run?", "crm/api.1 is on n1"),
@@ -52,7 +59,7 @@ def test_answer_starts_with_what_was_asked(earlier, text, start):
 
 def test_deploy_that_is_only_near_in_time_is_not_blamed():
     outage = replace(OUTAGE, changes=(replace(CHANGE, support=ChangeSupport.POSSIBLE),))
-    assert said("did a deploy cause it?", alerts=(outage,)).startswith("No evidence ties")
+    assert "only its time points to it." in said("did a deploy cause it?", alerts=(outage,))
 
 
 def test_choice_of_the_model_keeps_the_unknown_words():
@@ -115,19 +122,29 @@ def test_changes_say_which_revision_is_blamed():
     second = replace(first, revision=2, author="ann")
     facts = {"revisions": {"crm/api": (second, first), "shop/metrics": (second,)}, "alerts": (OUTAGE,)}
 
-    every = said("what changed?", **facts)
-    assert (every.count("It probably broke crm/api."), every.count("blames no firing alert")) == (1, 2)
-
-    innocent = said("what changed in metrics?", **facts)
-    assert "blames no firing alert" in innocent
-    assert "A change probably broke crm/api" in innocent
-    assert "blames" not in said("what changed?", revisions=facts["revisions"])
+    assert said("what changed?", **facts).count(BLAMED) == 1
+    assert "evidence" not in said("what changed?", revisions=facts["revisions"])
 
 
-def test_service_can_fill_its_disk_or_its_memory():
-    assert parse_conversation([], "is api getting full?", KNOWN).topics == (Topic.SPACE, Topic.MEMORY)
+@pytest.mark.parametrize("support", [ChangeSupport.LIKELY, ChangeSupport.POSSIBLE])
+def test_who_deployed_last_says_of_the_deploy_what_its_alert_says(support):
+    change = replace(CHANGE, support=support)
+    outage = replace(OUTAGE, changes=(change,))
+    revision = RevisionView(
+        revision=2, created_at_ms=CHANGE.at_ms, cause="deploy", workload="", replicas=1, is_current=True, author="ann"
+    )
+
+    text = said("who deployed last?", revisions={"crm/api": (revision,)}, alerts=(outage,))
+
+    assert "ann" in text
+    assert (BLAMED in text) == change.is_blamed
+    assert ("only its time points to it" in text) != change.is_blamed
 
 
-@pytest.mark.parametrize("text", ["api shows ready, right?", "is it an api bug?", "can my browser reach api?"])
-def test_everyday_words_need_no_model(text):
-    assert not needs_model(text, parse_conversation([], text, KNOWN))
+def test_question_about_502s_names_the_services_that_return_them():
+    merged = replace(OUTAGE, stands_for=("error-surge:shop/web",))
+    surge = replace(alert(SURGE, "blog/web", NOW_MS), id="error-surge:blog/web", service="blog/web")
+
+    text = said("why are we getting 502s", alerts=(merged, surge))
+
+    assert text.startswith("The 5xx errors come from shop/web and blog/web.")

@@ -1,4 +1,4 @@
-"""A cause is probable only with evidence that is tied to the service and the time of its failure."""
+"""A headline quotes only lines that are tied to the failing service, and names only a cause that Orca observed."""
 
 from pathlib import Path
 
@@ -6,9 +6,9 @@ import pytest
 from msgspec.structs import replace
 
 from node.alerts.diagnosis.driver import _with_measurements
+from node.alerts.diagnosis.headline import service_headline
 from node.alerts.diagnosis.log_analysis import informative_lines
 from node.alerts.diagnosis.root_cause import diagnose
-from node.alerts.diagnosis.summary_parts import service_brief, unread_note
 from orca.model.alert import AlertRule, CauseKind
 from orca.model.spec import ContainerImage, Resources
 from tests.unit.node.alerts.diagnosis.test_root_cause import LOOP, SURGE, alert, api, project_of, service
@@ -26,7 +26,7 @@ def diagnosis(*services):
 
 def summary(*services):
     found = diagnosis(*services)
-    return service_brief(services[0].spec.id, services[0].rule, found, ()).template + unread_note(found)
+    return " ".join(found.sightings) if not found.causes else service_headline(services[0].spec.id, found).text
 
 
 def report(*command):
@@ -56,38 +56,56 @@ def test_error_of_a_client_does_not_explain_the_alert_of_its_server():
 def test_error_of_an_unknown_client_may_explain_errors_but_not_slowness():
     db = service("db", 5432, NO_DATABASE)
     assert diagnosis(api(rule=SLOW), db).causes == ()
-    assert "possibly because its configuration is invalid" in summary(api(), db)
+    assert 'db logs “FATAL: database "misspelt" does not exist”.' in summary(api(), db)
 
 
-def test_rejected_login_is_probable_only_for_the_one_client_that_uses_the_name():
+def test_rejected_login_is_quoted_from_the_log_of_the_server():
     db = service("db", 5432, 'FATAL:  password authentication failed for user "api"')
-    assert "probably because its credentials were rejected" in summary(api(), db)
-    assert "possibly because its credentials" in summary(api(), db, report("psql", "-h", "db", "-U", "api"))
+    assert summary(api(), db) == (
+        'api is failing. db logs “FATAL: password authentication failed for user "api"”. '
+        "Start with `orca logs api --tail 50`."
+    )
 
 
 @pytest.mark.parametrize(
-    ("own", "logged", "is_clear"),
+    "logged",
     [
-        ((), "ERROR:  canceling statement due to statement timeout", False),
-        ((), "ERROR:  permission denied for table salaries", False),
-        (("psycopg2.errors.QueryCanceled: cancelled",), "ERROR:  canceling statement due to statement timeout", True),
-        ((), "ERROR:  could not extend file: No space left on device", True),
+        "ERROR:  canceling statement due to statement timeout",
+        "ERROR:  permission denied for table salaries",
+        "ERROR:  could not extend file: No space left on device",
     ],
 )
-def test_error_of_a_running_server_is_a_guess_unless_the_client_reports_it_or_it_hits_all(own, logged, is_clear):
-    found = diagnosis(api(*own), service("db", 5432, logged))
-    assert (found.root, found.is_clear) == ("default/db", is_clear)
+def test_error_of_a_running_server_is_quoted_and_not_called_the_cause(logged):
+    services = (api(), service("db", 5432, logged))
+    found = diagnosis(*services)
+
+    assert (found.root, found.is_observed) == ("default/db", False)
+    assert f"db logs “{' '.join(logged.split())}”" in summary(*services)
+    assert "because" not in summary(*services)
 
 
-def test_own_error_is_a_guess_if_it_is_old_has_stopped_or_does_not_fit_the_symptom():
-    seen = replace(api(NO_FILE), logged_ms=1_000_000, now_ms=1_010_000)
-    assert diagnosis(seen).is_clear
-    for other in (
-        replace(seen, lines=informative_lines([NO_FILE], earlier=[NO_FILE])),
-        replace(seen, now_ms=2_000_000),
-        replace(seen, rule=SLOW),
-    ):
-        assert "possibly because a required file" in summary(other)
+@pytest.mark.parametrize(
+    "line",
+    [
+        NO_FILE,
+        "requests.exceptions.HTTPError: 404 Client Error: Not Found for url: https://rates.example.com/v1/eur",
+        "smtplib.SMTPDataError: (550, b'5.4.5 Daily sending quota exceeded')",
+        "ledger.errors.PeriodClosed: the books for March are closed",
+        "MemoryError: out of memory",
+        "OSError: [Errno 28] No space left on device",
+    ],
+)
+@pytest.mark.parametrize("rule", [SURGE, LOOP])
+def test_words_in_a_log_line_never_become_a_cause_in_the_headline(line, rule):
+    assert summary(api(line, rule=rule)) == f"api is failing. api logs “{line}”. Start with `orca logs api --tail 50`."
+
+
+def test_warning_is_quoted_only_if_the_program_gave_up_right_after_it():
+    warning = "Warning: Could not create server TCP listening socket *:6379: bind: Address already in use"
+    error = "Failed listening on port 6379 (TCP), aborting."
+
+    assert "Address already in use" in summary(api(warning, error, rule=LOOP))
+    assert "Address already in use" not in summary(api(warning, "Loading the data set", error, rule=LOOP))
 
 
 @pytest.mark.parametrize("path", STARTUP_LOGS, ids=lambda path: path.stem)
@@ -107,11 +125,11 @@ def test_error_counts_after_a_start_up_and_before_the_next(error):
     assert diagnosis(api(*start, error, *start, rule=LOOP)).line == error
 
 
-def test_saturated_host_is_the_first_guess_for_a_slow_service_but_does_not_outrank_a_clear_error():
+def test_saturated_host_is_stated_for_a_slow_service_but_does_not_outrank_an_error():
     busy = {"busy_hosts": ("n2",)}
-    expected = "api responds slowly, possibly because the CPU of node n2 is saturated. Find what keeps n2 busy"
-    assert summary(replace(api(NO_FILE, rule=SLOW), **busy)).startswith(expected)
-    assert summary(api(rule=SLOW), replace(service("db", 5432), **busy)).startswith(expected)
+    expected = "The CPU of node n2 is saturated."
+    assert expected in summary(replace(api(NO_FILE, rule=SLOW), **busy))
+    assert expected in summary(api(rule=SLOW), replace(service("db", 5432), **busy))
     assert [one.kind for one in diagnosis(replace(api(NO_FILE), **busy)).causes] == [CauseKind.MISSING_FILE]
     failing = diagnosis(replace(api(), **busy))
     assert failing.causes == ()
@@ -129,12 +147,12 @@ def test_replica_at_its_cpu_limit_outranks_a_guess(rule, logs):
     seen = api(*logs, rule=rule, resources=Resources(cpu_milli=500))
     seen = replace(seen, stats=(replace(seen.stats[0], cpu_milli=495),))
     db = service("db", 5432, "ERROR:  duplicate key value violates unique constraint")
-    assert "probably because it is throttled at its CPU limit of 0.5 cores" in summary(seen, db)
+    assert "api is failing, because it is throttled at its CPU limit of 0.5 cores" in summary(seen, db)
 
 
-def test_guess_says_which_logs_could_not_be_read():
+def test_headline_says_which_logs_could_not_be_read():
     seen, db = (replace(one, log_problem="the engine timed out") for one in (api(rule=LOOP), service("db", 5432)))
-    assert summary(seen, db).endswith(". The logs of api and db could not be read.")
+    assert ". The logs of api and db could not be read." in summary(seen, db)
     assert "the logs of db could not be read: the engine timed out" in [
         one.text for one in diagnosis(seen, db).evidence
     ]

@@ -1,4 +1,4 @@
-"""Which recent change an alert blames, and whether it is rolled back."""
+"""Which recent changes an alert shows, and on what evidence it advises a rollback."""
 
 import json
 
@@ -6,27 +6,32 @@ import pytest
 from msgspec.structs import replace
 
 from node.alerts.diagnosis.changed_fields import describe_field
+from node.alerts.diagnosis.headline import alert_headline, service_headline
 from node.alerts.diagnosis.incident_grouping import merge_by_root, with_diagnosis
 from node.alerts.diagnosis.log_analysis import informative_lines
 from node.alerts.diagnosis.root_cause import diagnose
-from node.alerts.diagnosis.summary_parts import alert_brief
+from node.alerts.diagnosis.timeline import TAKEOVERS
 from node.alerts.possible_causes import usual_causes
 from node.alerts.remedies import remedies_of, services_to_fix
 from node.core.credential_masking import MASK
 from orca.model.alert import AlertRule, AlertSummary, CauseKind, SummaryAuthor
 from orca.model.core_api_view import FieldChange, RevisionView, RolloutState
+from orca.model.event import NodeEvent
 from orca.model.ids import display_name
 from orca.model.incident_evidence import ChangeSupport
 from tests.support.orca.commands.views import allocation_view
 from tests.unit.node.alerts.diagnosis.test_root_cause import LOOP, SURGE, alert, project_of, service
 
 SINCE_MS = 1_000_000
+ROLLOUT_S = 20
 IMAGE = ("source.image", "app:1", "app:2")
 THEME = ("env.THEME", "light", "dark")
 READ_ONLY = ("source.read_only", False, True)
 BUG = "TypeError: 'NoneType' object is not iterable"
 WRONG_TYPE = "redis.exceptions.ResponseError: WRONGTYPE Operation against a key holding the wrong kind of value"
 OUTSIDE = "ERROR https://rates.example.com/v1 returned 503"
+NAMED = "the error names that change"
+FROM_START = "the failures began with its first replica"
 REDIS = service("redis", 6379)
 
 
@@ -39,7 +44,7 @@ def web(*logs, rule=SURGE):
 
 
 def deployed(seen, *changes, ago_s=20):
-    """Add a revision. Without `changes`, it is a restart."""
+    """Add a revision. Without `changes`, it is a restart. By default, the alert fires as its rollout ends."""
     number = seen.view.revision + 1
     fields = tuple(FieldChange(key=key, before=json.dumps(old), after=json.dumps(new)) for key, old, new in changes)
     revision = RevisionView(
@@ -51,7 +56,8 @@ def deployed(seen, *changes, ago_s=20):
         is_current=True,
         fields=fields,
     )
-    view = replace(seen.view, revision=number, rollout=replace(seen.view.rollout, state=RolloutState.COMPLETED))
+    rollout = replace(seen.view.rollout, revision=number, ended_at_ms=revision.created_at_ms + 1000 * ROLLOUT_S)
+    view = replace(seen.view, revision=number, rollout=replace(rollout, state=RolloutState.COMPLETED))
     return replace(seen, view=view, revisions=(revision, *seen.revisions))
 
 
@@ -66,20 +72,27 @@ def with_remedies(*services, traffic=None, impact=None):
     project = replace(project_with(*services), request_times={first.spec.id: traffic} if traffic else {})
     found = diagnose(first.spec.id, project)
     view = replace(alert(first.rule, first.name, SINCE_MS), causes=tuple(usual_causes(first.rule, first.name)))
-    view = with_diagnosis(view, found)
-    brief = alert_brief(view, found)
-    summary = AlertSummary(text=brief.template, by=SummaryAuthor.TEMPLATE)
-    view = replace(view, summary=summary, next_step=f"{brief.next_step}.", impact=impact)
+    view = replace(with_diagnosis(view, found), impact=impact)
+    headline = alert_headline(view, found)
+    summary = AlertSummary(text=headline.text, by=SummaryAuthor.TEMPLATE)
+    view = replace(view, summary=summary, next_step=headline.next_step)
     targets = (project.observed[target] for target in services_to_fix(view))
     return view, [remedy for seen in targets for remedy in remedies_of(view, seen.view, seen.spec, (1, 2, 3))]
 
 
 def incident(*services):
-    """Return the alert of the first service, and its rollbacks."""
+    """Return the alert of the first service, and the rollbacks that it advises."""
     view, remedies = with_remedies(*services)
-    rollbacks = [(display_name(remedy.service), remedy.revision) for remedy in remedies if remedy.revision]
-    assert ("orca rollback" in view.headline) == bool(rollbacks)
-    return view, rollbacks
+    advised = [remedy for remedy in remedies if remedy.revision and not remedy.is_guess]
+    assert ("the change with `orca rollback" in view.headline) == bool(advised)
+    return view, [(display_name(remedy.service), remedy.revision) for remedy in advised]
+
+
+def rollbacks_to_try(*services):
+    view, remedies = with_remedies(*services)
+    guesses = [remedy for remedy in remedies if remedy.revision and remedy.is_guess]
+    assert ("You can try `orca rollback" in view.headline) == bool(guesses)
+    return [(display_name(remedy.service), remedy.revision) for remedy in guesses]
 
 
 @pytest.mark.parametrize("rule", [LOOP, AlertRule.ROLLOUT_FAILED])
@@ -89,35 +102,72 @@ def test_restart_is_not_rolled_back(rule):
 
 
 @pytest.mark.parametrize(
-    ("line", "change", "support", "is_offered"),
+    ("line", "change", "reason"),
     [
-        (BUG, IMAGE, "likely", True),
-        (BUG, THEME, "possible", True),
-        (BUG, ("labels.team", "a", "b"), "unrelated", False),
-        ("KeyError: 'dark'", THEME, "confirmed", True),
-        ("ERROR it is too dark", THEME, "possible", True),
-        ("ERROR no such table: guests", THEME, "possible", True),
-        ("sqlite3.OperationalError: attempt to write a readonly database", READ_ONLY, "likely", True),
-        ("OSError: No space left on device", IMAGE, "possible", False),
-        ("OSError: Connection refused", THEME, "possible", False),
-        ("FATAL: password authentication failed", IMAGE, "possible", False),
-        ("FATAL: password authentication failed", ("env.DB_PASSWORD", "a", "b"), "likely", True),
-        ("urllib.error.HTTPError: HTTP Error 500: Broken", IMAGE, "possible", False),
-        ("sqlite3.OperationalError: unable to open database file", READ_ONLY, "likely", True),
-        ("MemoryError", ("resources.memory_bytes", 200, 100), "likely", True),
-        ("MemoryError", ("resources.memory_bytes", 100, 200), "unrelated", False),
-        (OUTSIDE, IMAGE, "unrelated", False),
-        (OUTSIDE, ("env.RATES", "https://fx.example.com", "https://rates.example.com"), "likely", True),
+        (BUG, IMAGE, FROM_START),
+        (BUG, THEME, FROM_START),
+        ("KeyError: 'dark'", THEME, NAMED),
+        ("sqlite3.OperationalError: attempt to write a readonly database", READ_ONLY, FROM_START),
+        ("FATAL: password authentication failed", ("env.DB_PASSWORD", "a", "b"), FROM_START),
+        ("MemoryError", ("resources.memory_bytes", 200, 100), FROM_START),
+        (OUTSIDE, ("env.RATES", "https://fx.example.com", "https://rates.example.com"), NAMED),
     ],
 )
-def test_own_change_is_named_and_offered_for_rollback_unless_the_error_points_away(line, change, support, is_offered):
+def test_rollback_is_advised_with_its_evidence(line, change, reason):
     view, rollbacks = incident(deployed(web(line), change))
-    assert view.changes[0].support.value == support
-    assert bool(rollbacks) == (change[0] in view.headline) == is_offered
+
+    assert rollbacks == [("web", 1)]
+    assert change[0] in view.headline
+    assert f"; {reason}. Undo the change with `orca rollback web`." in view.headline
+
+
+@pytest.mark.parametrize(
+    ("line", "change", "ago_s"),
+    [
+        (BUG, IMAGE, 120),
+        ("ERROR it is too dark", THEME, 120),
+        ("ERROR no such table: guests", THEME, 120),
+        # The old revision might fail in the same way after a restart.
+        ("OSError: No space left on device", IMAGE, 20),
+        ("OSError: Connection refused", THEME, 20),
+        ("FATAL: password authentication failed", IMAGE, 20),
+        ("urllib.error.HTTPError: HTTP Error 500: Broken", IMAGE, 20),
+        (OUTSIDE, IMAGE, 20),
+    ],
+)
+def test_change_with_only_its_time_against_it_is_shown_and_only_something_to_try(line, change, ago_s):
+    seen = deployed(web(line), change, ago_s=ago_s)
+    view, rollbacks = incident(seen)
+
+    assert rollbacks == []
+    assert change[0] in view.headline
+    assert "because" not in view.headline
+    assert rollbacks_to_try(seen) == [("web", 1)]
+
+
+@pytest.mark.parametrize(
+    ("line", "change"), [(BUG, ("labels.team", "a", "b")), ("MemoryError", ("resources.memory_bytes", 100, 200))]
+)
+def test_change_that_cannot_do_harm_is_not_even_something_to_try(line, change):
+    seen = deployed(web(line), change)
+    assert incident(seen)[1] == rollbacks_to_try(seen) == []
+
+
+@pytest.mark.parametrize("kind", sorted(TAKEOVERS, key=str))
+def test_deploy_during_a_takeover_is_not_blamed_for_that_outage(kind):
+    seen = replace(deployed(web(BUG), IMAGE), now_ms=SINCE_MS + 5000)
+    takeover = NodeEvent(sequence=1, at_ms=SINCE_MS - 3000, node="n", kind=kind, message="", service=REDIS.spec.id)
+    project = project_with(seen, REDIS)
+    assert diagnose(seen.spec.id, project).changes[0].is_blamed
+
+    found = diagnose(seen.spec.id, replace(project, events=(takeover,)))
+
+    assert not found.changes[0].is_blamed
+    assert "rollback" not in service_headline(seen.spec.id, found).text
 
 
 def test_rollback_goes_back_before_the_blamed_change():
-    view, rollbacks = incident(deployed(deployed(web(BUG), IMAGE, ago_s=60), THEME))
+    view, rollbacks = incident(deployed(deployed(web("KeyError: 'dark'"), THEME, ago_s=60), IMAGE))
     assert (view.causes[0].command, rollbacks) == ("orca rollback web --to 1", [("web", 1)])
 
 
@@ -145,7 +195,7 @@ def test_neighbour_that_changed_shared_data_is_named_and_makes_one_incident():
     view, rollbacks = incident(*services, deployed(service("blog", 81), IMAGE, ago_s=5))
     assert 'revision 2 of importer changed env.WRITE from "set" to "hset"' in view.headline
     assert "bug" not in view.headline
-    assert rollbacks == [("importer", 1)]
+    assert (rollbacks, rollbacks_to_try(*services)) == ([], [("importer", 1)])
     assert "does not undo what it wrote to redis" in with_remedies(*services)[1][0].because
 
     diagnoses = {name: diagnose(name, project_with(*services)) for name in ("default/web", "default/api")}
@@ -153,17 +203,20 @@ def test_neighbour_that_changed_shared_data_is_named_and_makes_one_incident():
 
 
 @pytest.mark.parametrize("change", [("env.POOL", "5", "500"), ("env.LANES", "2", "90")])
-def test_neighbour_that_took_all_connections_is_rolled_back(change):
+def test_neighbour_that_took_all_connections_is_shown_beside_a_later_change(change):
     seen = deployed(web("ERROR max number of clients reached"), THEME, ago_s=5)
-    assert incident(seen, REDIS, deployed(client("importer"), change))[1] == [("importer", 1)]
+    view, rollbacks = incident(seen, REDIS, deployed(client("importer"), change))
+    assert f"revision 2 of importer changed {change[0]}" in view.headline
+    assert rollbacks == []
 
 
 @pytest.mark.parametrize(("is_new", "kind"), [(True, CauseKind.TIMEOUT), (False, CauseKind.APPLICATION_ERROR)])
-def test_new_warning_before_each_exception_is_its_cause(is_new, kind):
+def test_new_warning_before_each_exception_is_quoted_and_clears_the_deploy(is_new, kind):
     warning = "WARNING https://rates.example.com timed out"
     lines = informative_lines([warning, "Traceback (most recent call last):", BUG] * 4, [] if is_new else [warning])
     view, rollbacks = incident(deployed(replace(web(), lines=lines), IMAGE))
     assert (view.causes[0].kind, bool(rollbacks)) == (kind, not is_new)
+    assert ("rates.example.com timed out" in view.headline) == is_new
 
 
 def test_remark_before_the_error_is_evidence_in_a_noisy_log():
@@ -184,15 +237,17 @@ def test_exception_after_a_failed_outside_call_is_not_called_a_bug():
     assert (view.causes[0].cause, rollbacks) == ("a server outside the project fails", [])
 
 
-def test_new_code_of_a_neighbour_is_blamed_unless_the_service_was_deployed_with_it():
-    others = (REDIS, deployed(client("importer"), IMAGE))
-    assert incident(web(BUG), *others)[0].root_service == "default/importer"
-    assert incident(deployed(web(BUG), THEME), *others)[0].root_service == "default/web"
+def test_new_code_of_a_neighbour_is_shown_but_the_neighbour_is_not_called_the_root():
+    view, rollbacks = incident(web(BUG), REDIS, deployed(client("importer"), IMAGE))
+    assert (view.root_service, rollbacks) == ("default/web", [])
+    assert "revision 2 of importer changed source.image" in view.headline
 
 
-def test_rejected_requests_are_blamed_on_the_limit_that_changed():
+def test_every_field_of_a_revision_is_shown():
     view, rollbacks = incident(deployed(web(rule=AlertRule.REQUESTS_REJECTED), THEME, ("env.UPLOAD_MAX", "9", "1")))
-    assert (view.blamed_change.key, rollbacks) == ("env.UPLOAD_MAX", [("web", 1)])
+    assert 'env.THEME from "light" to "dark"' in view.headline
+    assert 'env.UPLOAD_MAX from "9" to "1"' in view.headline
+    assert rollbacks == [("web", 1)]
 
 
 def test_thread_that_died_in_a_past_outage_needs_a_restart():
@@ -204,7 +259,7 @@ def test_thread_that_died_in_a_past_outage_needs_a_restart():
 
 def test_value_in_every_log_line_confirms_nothing():
     seen = web("INFO r2041 started", "INFO r2041 sent mail", "ERROR r2041 the vault is sealed")
-    view, _ = incident(deployed(seen, ("env.RELEASE", "r2040", "r2041")))
+    view, _ = incident(deployed(seen, ("env.RELEASE", "r2040", "r2041"), ago_s=120))
     assert view.changes[0].support is ChangeSupport.POSSIBLE
 
 
@@ -226,51 +281,6 @@ def test_new_neighbour_is_blamed_only_if_the_failure_began_before_its_next_revis
 
 
 @pytest.mark.parametrize(
-    ("line", "has_responded"),
-    [
-        ("urllib.error.HTTPError: HTTP Error 503: SERVICE UNAVAILABLE", True),
-        ("AxiosError: Request failed with status code 500", True),
-        ("ERROR https://rates.example.com: 502 Bad Gateway", True),
-        ("ERROR connection refused, status=502", False),
-        ("ERROR GET /cart status=500", False),
-    ],
-)
-def test_server_that_responds_is_not_called_unreachable(line, has_responded):
-    view, _ = incident(web(line))
-    assert ("responds with errors" in view.headline) == ("Check that server" in view.next_step) == has_responded
-
-
-@pytest.mark.parametrize(
-    ("env", "host"),
-    [
-        ({"URL": "https://ann.lee:12@34@pay.example:8443/hook/t0ken?k=v"}, "pay.example"),
-        ({"URL": f"redis://:{MASK}@cache.example/0"}, "cache.example"),
-        ({"SMTP_HOST": "mail.example", "HOST": "0.0.0.0"}, "mail.example"),
-        ({"URL": "https://ann.lee:12/34@pay.example", "LOGIN": "ann.lee:1234"}, ""),
-        ({"URL": "http://api.shop.orca.internal", "OTHER": "http://localhost"}, ""),
-    ],
-)
-def test_outside_hosts_are_named_without_credentials(env, host):
-    view, _ = incident(service("web", 80, "OSError: Connection refused", rule=SURGE, env=env))
-    assert view.causes[0].cause.partition("its spec names ")[2] == host
-
-
-@pytest.mark.parametrize("line", [BUG, "redis.exceptions.AuthenticationError: no", "ERROR db:5432: Connection refused"])
-def test_outside_hosts_are_not_named_for_an_error_inside(line):
-    seen = service("web", 80, line, rule=SURGE, env={"A": "redis://redis", "B": "https://pay.example"})
-    assert "pay.example" not in incident(seen, REDIS)[0].headline
-
-
-def test_parse_error_is_blamed_on_data_only_after_work_with_the_same_configuration():
-    seen = web("json.decoder.JSONDecodeError: Expecting value")
-    assert "data that it cannot parse" in incident(failing_after(seen, 60))[0].headline
-
-    changed = deployed(failing_after(seen, 60), THEME, ago_s=70)
-    for other in (failing_after(seen, 1), changed, failing_after(web("ERROR invalid dsn"), 60)):
-        assert incident(other)[0].causes[0].kind is CauseKind.INVALID_CONFIG
-
-
-@pytest.mark.parametrize(
     ("logs", "is_restarted"),
     [
         ([], True),
@@ -288,7 +298,7 @@ def test_server_that_was_shut_down_needs_a_restart_by_an_operator(logs, is_resta
 
 
 def test_masked_credential_in_an_error_confirms_nothing():
-    view, _ = incident(deployed(web(f"ERROR the vault {MASK} is sealed"), ("env.MAIL", "", MASK)))
+    view, _ = incident(deployed(web(f"ERROR the vault {MASK} is sealed"), ("env.MAIL", "", MASK), ago_s=120))
     assert view.changes[0].support is ChangeSupport.POSSIBLE
 
 

@@ -3,11 +3,11 @@
 import pytest
 from msgspec.structs import replace
 
+from node.alerts.diagnosis.headline import alert_headline
 from node.alerts.diagnosis.host_faults import HostFault, HostState, host_faults, specific_cause
 from node.alerts.diagnosis.host_incidents import merge_by_host
 from node.alerts.diagnosis.incident_grouping import absorbing, merge_by_root
 from node.alerts.diagnosis.root_cause import diagnose
-from node.alerts.diagnosis.summary_parts import alert_brief
 from node.alerts.rule_engine import evaluate
 from node.core.open_alerts import with_alerts
 from orca.model.alert import AlertDeed, CauseKind, SilenceView
@@ -63,7 +63,7 @@ def test_lost_host_is_one_alert_with_its_services_and_an_unrelated_failure_stays
     lost, other = incidents([event(EventKind.MEMBER_FAILED, "n"), risk], *services, now_ms=200_000)
     assert (lost.id, lost.root_node, other.root_service) == ("node-failed:n", "n", "default/blog")
     assert lost.stands_for == ("error-surge:default/api", "quorum-at-risk:cluster")
-    assert "Node n is unreachable, which affects api and db" in alert_brief(lost, None).template
+    assert "Node n is unreachable. api and db fail too." in alert_headline(lost, None).text
 
 
 def test_exit_that_a_stopped_engine_caused_is_not_the_fault_of_the_program():
@@ -130,7 +130,7 @@ def test_responding_tunnel_tells_a_dead_daemon_from_a_dead_host():
 def test_lost_quorum_names_the_voters():
     lost = event(EventKind.FIGURE_EXCEEDED, figure="voters_to_spare", severity=Severity.ERROR)
     (found,) = incidents([lost, *(event(EventKind.MEMBER_FAILED, one) for one in "nm")])
-    assert "because the voters m and n are unreachable" in alert_brief(found, None).template
+    assert "because the voters m and n are unreachable" in alert_headline(found, None).text
 
 
 def test_status_names_no_service_of_another_project_to_a_limited_reader():
@@ -170,5 +170,5 @@ def test_muted_warning_does_not_cover_a_later_outage():
 def test_wrong_host_names_no_service_of_another_project():
     project = project_of(api(REFUSED.format("localhost", 5432)), service("ledger", 5432, project="other"))
     found = diagnose("default/api", project)
-    assert "another project" in found.causes[0].cause
+    assert found.root == "default/api"
     assert "ledger" not in str(found)

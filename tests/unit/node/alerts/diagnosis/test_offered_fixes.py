@@ -7,7 +7,7 @@ from node.alerts.diagnosis.observations import SecretChange
 from node.alerts.remediation_policy import allowed
 from node.alerts.remedies import why_no_remedy
 from orca.config import AutoRemediateSection
-from orca.model.alert import AlertImpact, AlertRule
+from orca.model.alert import AlertRule
 from orca.model.core_api_view import RolloutState
 from orca.model.ids import display_name
 from orca.model.remedy import RemedyAction
@@ -47,29 +47,33 @@ def rolling_out(seen):
 
 
 def offers(*services):
-    return [f"{remedy.action.value} {display_name(remedy.service)}" for remedy in with_remedies(*services)[1]]
+    """Return the remedies, with a question mark after each that is only something to try."""
+    remedies = with_remedies(*services)[1]
+    return [f"{one.action.value} {display_name(one.service)}{'?' if one.is_guess else ''}" for one in remedies]
 
 
+UNHEALTHY = service("web", 80, rule=AlertRule.UNHEALTHY, failure="HTTP 503")
 IMPORTER = deployed(client("importer"), IMAGE)
 MIGRATION = replace(service("web-before", 80, BUG, rule=LOOP), rollback=web().rollback)
 CASES = {
-    "own setting that only precedes the error": ([deployed(web(BUG), THEME)], ["rollback web"]),
+    "own setting that never worked": ([deployed(web(BUG), THEME)], ["rollback web"]),
+    "own setting that only precedes the error": ([deployed(web(BUG), THEME, ago_s=120)], ["rollback web?"]),
     "own image that never started": (
         [rolling_out(deployed(web("PermissionError: Permission denied", rule=LOOP), IMAGE))],
-        ["rollback web"],
+        ["rollback web?"],
     ),
-    "own image behind a full queue": ([deployed(web(BUG, rule=AlertRule.QUEUE_FULL), IMAGE)], ["rollback web"]),
+    "own image behind a full queue": ([deployed(web(BUG, rule=AlertRule.QUEUE_FULL), IMAGE)], ["rollback web?"]),
     "own replica count that the error names": (
         [deployed(web("ERROR too many connections for replicas 4000"), ("replicas", 2, 4000))],
         ["rollback web"],
     ),
     "backend": ([front(BIG_HEADER), deployed(BACK, THEME)], ["rollback back"]),
-    "impatient client": ([deployed(front(TIMED_OUT), THEME), BACK], ["rollback front"]),
-    "neighbour": ([web(WRONG_TYPE), REDIS, IMPORTER], ["rollback importer"]),
-    "one-shot job": ([web(WRONG_TYPE), REDIS, with_view(IMPORTER, is_job=True)], ["rollback importer"]),
+    "impatient client": ([deployed(front(TIMED_OUT), THEME), BACK], ["restart back?", "rollback front?"]),
+    "neighbour": ([web(WRONG_TYPE), REDIS, IMPORTER], ["rollback importer?"]),
+    "one-shot job": ([web(WRONG_TYPE), REDIS, with_view(IMPORTER, is_job=True)], ["rollback importer?"]),
     "scheduled job": (
         [web(WRONG_TYPE), REDIS, with_view(IMPORTER, schedule=ScheduleSpec(cron="* * * * *"))],
-        ["rollback importer"],
+        ["rollback importer?"],
     ),
     "deploy job": ([deployed(MIGRATION, IMAGE), deployed(web(rule=None), IMAGE)], ["rollback web"]),
     "dead thread": ([web(BUG, rule=STALLED)], ["restart web"]),
@@ -77,21 +81,22 @@ CASES = {
     "dead thread of a new image": ([deployed(web(BUG, rule=STALLED), IMAGE)], ["rollback web"]),
     "dead thread after a neighbour's image": (
         [web(WRONG_TYPE, rule=STALLED), REDIS, IMPORTER],
-        ["rollback importer", "restart web"],
+        ["rollback importer?", "restart web"],
     ),
     "dead thread after a neighbour's setting": (
         [web(BUG, rule=STALLED), REDIS, deployed(client("importer"), THEME)],
-        ["restart web", "rollback importer"],
+        ["rollback importer?", "restart web"],
     ),
     "dead thread that fails the health check": (
         [service("web", 80, BUG, rule=AlertRule.UNHEALTHY, failure="HTTP 503")],
-        ["restart web"],
+        ["restart web?"],
     ),
-    "hung server": ([web(rule=AlertRule.SLOW_ANSWERS)], ["restart web"]),
-    "hung backend": ([front(TIMED_OUT), BACK], ["restart back"]),
+    "open files, by a log line": ([web("OSError: Too many open files")], ["restart web?"]),
+    "hung server": ([web(rule=AlertRule.SLOW_ANSWERS)], ["restart web?"]),
+    "hung backend": ([front(TIMED_OUT), BACK], ["restart back?"]),
     "server that was shut down after a deploy": (
         [deployed(web(rule=AlertRule.SERVER_EXITED), THEME)],
-        ["rollback web", "restart web"],
+        ["rollback web"],
     ),
 }
 
@@ -106,9 +111,8 @@ def test_fix_is_offered_to_an_operator_and_never_taken_automatically(services, e
     ("seen", "action"),
     [
         (deployed(web("KeyError: 'dark'"), THEME), RemedyAction.ROLLBACK),
-        (web("OSError: Too many open files"), RemedyAction.RESTART),
-        (service("web", 80, rule=AlertRule.UNHEALTHY, failure="HTTP 503"), RemedyAction.RESTART),
-        (deployed(service("web", 80, rule=AlertRule.UNHEALTHY, failure="HTTP 503"), THEME), RemedyAction.RESTART),
+        (UNHEALTHY, RemedyAction.RESTART),
+        (deployed(UNHEALTHY, THEME, ago_s=900), RemedyAction.RESTART),
     ],
 )
 def test_certain_fix_is_taken_automatically(seen, action):
@@ -154,26 +158,23 @@ DATA = (MountSpec(source="data", target="/data"),)
 
 
 @pytest.mark.parametrize(
-    ("services", "failed_share", "expected"),
+    ("services", "expected"),
     [
-        ([web(CLOSED), REDIS], 1.0, [RemedyAction.RESTART]),
-        ([web(BUG)], 1.0, [RemedyAction.RESTART]),
-        ([web(BUG)], 0.5, []),
-        ([deployed(web(BUG), IMAGE)], 1.0, [RemedyAction.ROLLBACK]),
-        ([web(CLOSED), stopped(REDIS)], 1.0, [RemedyAction.START]),
-        ([web("FATAL: password authentication failed")], 1.0, []),
-        ([service("web", 80, BUG, rule=SURGE, mounts=DATA)], 1.0, []),
-        ([service("web", 80, BUG, rule=SURGE, env={"SMTP_HOST": "mail.example"})], 1.0, []),
+        ([web(CLOSED), REDIS], ["restart web?"]),
+        ([web(BUG)], ["restart web?"]),
+        ([deployed(web(BUG), IMAGE)], ["rollback web"]),
+        ([web(CLOSED), stopped(REDIS)], ["start redis"]),
+        ([web("FATAL: password authentication failed")], []),
+        ([service("web", 80, BUG, rule=SURGE, mounts=DATA)], []),
     ],
 )
-def test_restart_is_offered_if_every_request_fails_and_nothing_else_is_suspect(services, failed_share, expected):
-    _, remedies = with_remedies(*services, impact=AlertImpact(text="", failed_share=failed_share))
-    assert [remedy.action for remedy in remedies] == expected
-    assert allowed(remedies, EVERYTHING) is None
+def test_restart_is_something_to_try_if_nothing_else_is_suspect(services, expected):
+    assert offers(*services) == expected
+    assert allowed(with_remedies(*services)[1], EVERYTHING) is None
 
 
 @pytest.mark.parametrize("error", ["(13: Permission denied)", "(2: No such file or directory)"])
-def test_new_image_of_a_service_that_writes_the_files_is_rolled_back_if_they_cannot_be_read(error):
+def test_new_image_of_a_service_that_writes_the_files_is_worth_a_try_if_they_cannot_be_read(error):
     site = service("site", 80, f'[error] open() "/data/index.html" failed {error}', rule=SURGE, mounts=DATA)
-    assert offers(site, deployed(service("publisher", 80, mounts=DATA), IMAGE)) == ["rollback publisher"]
+    assert offers(site, deployed(service("publisher", 80, mounts=DATA), IMAGE)) == ["rollback publisher?"]
     assert offers(site, deployed(service("publisher", 80), IMAGE)) == []

@@ -43,7 +43,7 @@ def requests(last_bad_s, last_s):
 )
 def test_revision_that_ended_the_failure_is_not_blamed(rule, change, began_s, traffic):
     view, remedies = with_remedies(replaced(web(rule=rule), change, began_s), traffic=traffic)
-    assert "has not recurred with revision 3 of web" in view.headline
+    assert "No request has been affected since revision 3 of web took over." in view.headline
     assert (view.is_recovering, view.blamed_change, remedies) == (True, None, [])
 
 
@@ -98,7 +98,7 @@ def test_crashes_of_a_replaced_revision_count_against_it():
 
 def test_last_bad_request_is_found_on_a_quiet_route_and_among_rejections():
     steps = (TrafficStep(-90, 1, 1, {1: 1}), *(TrafficStep(at_s, 50, 0, {1: 50}) for at_s in range(-55, 1, 5)))
-    assert measure([RecentRequests(steps=steps)], NOW_MS).times == RequestTimes(NOW_MS, NOW_MS - 90_000)
+    assert measure([RecentRequests(steps=steps)], NOW_MS).times == RequestTimes(NOW_MS, NOW_MS - 90_000, NOW_MS)
 
     report = RecentRequests(steps=steps, rejections=(Rejection("/upload", 413, 0.1, -30),))
     assert measure([report], NOW_MS).times.last_bad_ms == NOW_MS - 30_000

@@ -70,9 +70,8 @@ def test_replication_is_the_cause_instead_of_a_log_line(rule, report, evidence):
     found = diagnose(seen.spec.id, project_of(seen))
 
     assert [cause.kind for cause in found.causes] == [CauseKind.REPLICATION]
-    assert (found.line, found.is_clear) == ("", True)
-    (shown,) = found.evidence
-    assert evidence in shown.text
+    assert found.is_observed
+    assert any(evidence in shown.text for shown in found.evidence)
 
 
 def test_log_line_is_blamed_while_replication_keeps_up():
@@ -93,7 +92,7 @@ def test_lost_host_of_the_owner_stays_the_root_of_its_incident():
 
 async def test_alert_names_replication_and_proposes_nothing_about_the_app():
     found = await diagnosed(HELD, SURGE, view_with(**TIMED_OUT))
-    assert "probably because replication stalled" in found.summary.text
+    assert "web returns 5xx errors, because replication stalled" in found.summary.text
     assert all(evidence.kind is not EvidenceKind.LOG for evidence in found.evidence)
 
     view = api().view

@@ -142,7 +142,6 @@ def test_services_that_blame_each_other_get_a_diagnosis():
     ("line", "listens", "root", "cause"),
     [
         (REFUSED.format("db", 5433), None, "api", "it connects to port 5433, but db listens on port 5432"),
-        (REFUSED.format("localhost", 5432), None, "api", "it connects to localhost instead of the service db"),
         (REFUSED.format("db", 5432), "127.0.0.1:5432", "db", "it listens on 127.0.0.1:5432, which only"),
         ('could not translate host name "dbs" to address', None, "api", "but a service is named db"),
         ("psycopg2.errors.DiskFull: could not extend file: No space left on device", None, "db", "disk"),
@@ -190,13 +189,6 @@ def test_failed_health_check_is_compared_with_the_sockets(failure, kind):
 
 def test_routed_port_without_a_health_check_is_compared_with_the_sockets():
     assert first_cause(api(listens="0.0.0.0:3000", routes=(RouteSpec(),)))[1] is CauseKind.WRONG_PORT
-
-
-def test_error_that_quotes_the_value_of_a_variable_blames_the_variable():
-    seen = service(
-        "api", 80, "ValueError: invalid literal for int() with base 10: '30s'", rule=LOOP, env={"TTL": "30s"}
-    )
-    assert first_cause(seen) == ("api", CauseKind.INVALID_CONFIG, "the value of TTL is invalid")
 
 
 def test_recent_revision_is_evidence_without_its_secret_values():
@@ -275,16 +267,15 @@ def test_limit_is_blamed_on_the_service_that_has_it(line, root, cause):
     assert (found[0], found[2][: len(cause)]) == (root, cause)
 
 
-@pytest.mark.parametrize(("changed", "root"), [({"api"}, "api"), ({"db"}, "db"), ({"api", "db"}, "api")])
-def test_rejected_login_is_blamed_on_the_side_whose_secret_changed(changed, root):
+@pytest.mark.parametrize("changed", ["api", "db"])
+def test_rejected_login_is_shown_with_the_secret_that_changed_on_either_side(changed):
     secrets = (SecretChange(name="password", at_ms=1000, actor="token:ci"),)
     services = [
-        replace(one, view=replace(one.view, revision=2), since_ms=9000, secrets=secrets if one.name in changed else ())
+        replace(one, view=replace(one.view, revision=2), since_ms=9000, secrets=secrets if one.name == changed else ())
         for one in (api("OperationalError: password authentication failed"), service("db", 5432))
     ]
-    found = diagnose("default/api", project_of(*services))
-    assert (found.root, found.causes[0].command) == (f"default/{root}", "orca secrets ls")
-    assert f"token:ci changed the secret password, which {root} uses" in [one.text for one in found.evidence]
+    found = diagnose("default/api", project_of(*services, changed=tuple(services)))
+    assert found.earlier_changes == ("8s earlier, token:ci changed the secret password.",)
 
 
 def test_killed_child_process_outranks_the_error_that_its_parent_logs():
@@ -302,15 +293,6 @@ def test_normal_messages_of_postgres_explain_nothing(message):
     assert diagnose("default/api", project_of(api(), db)).causes == ()
 
 
-def test_connection_limit_is_blamed_on_a_client_that_was_just_deployed():
-    fields = (FieldChange(key="env.POOL", before="5", after="500"),)
-    new = RevisionView(revision=2, created_at_ms=1, cause="", workload="", replicas=1, is_current=True, fields=fields)
-    client = api("error: sorry, too many clients already")
-    client = replace(client, view=replace(client.view, revision=2), revisions=(new,))
-    roots = [first_cause(replace(client, since_ms=ms), service("db", 5432))[0] for ms in (9000, 900_000)]
-    assert roots == ["api", "db"]
-
-
 @pytest.mark.parametrize(
     ("line", "root", "kind"),
     [
@@ -325,7 +307,7 @@ def test_connection_limit_is_blamed_on_a_client_that_was_just_deployed():
         ("ERROR http://db/ returned 400: shard 4 is sealed", "api", CauseKind.OTHER),
         ("ERROR http://db/ returned 429: <html>", "db", CauseKind.CONNECTION_LIMIT),
         ("psycopg2.errors.DataCorrupted: invalid page in block 0", "db", CauseKind.CORRUPT_DATA),
-        ("ERROR Timeout reading from socket", "db", CauseKind.TIMEOUT),
+        ("ERROR Timeout reading from socket", "api", CauseKind.TIMEOUT),
         ("[CRITICAL] WORKER TIMEOUT (pid:8)", "api", CauseKind.TIMEOUT),
     ],
 )
@@ -334,14 +316,19 @@ def test_server_that_logs_nothing_is_blamed_for_what_its_client_reports_about_it
 
 
 @pytest.mark.parametrize("last", ["Connection reset by peer", "Broken pipe", "db:5432: Connection reset by peer"])
-def test_changed_server_that_closes_connections_is_blamed_with_its_reason(last):
+def test_change_of_a_server_that_closes_connections_is_shown_while_it_is_recent(last):
     fields = (FieldChange(key="source.command", before="a", after="b"),)
     new = RevisionView(revision=2, created_at_ms=1, cause="", workload="", replicas=1, is_current=True, fields=fields)
     db = service("db", 5432)
     db = replace(db, view=replace(db.view, revision=2), revisions=(new,), since_ms=9000)
     client = api("ERROR Protocol error: unauthenticated bulk length", f"ERROR {last}")
-    assert first_cause(replace(client, since_ms=9000), db)[:2] == ("db", CauseKind.AUTHENTICATION)
-    assert first_cause(replace(client, since_ms=900_000), db)[0] == "api"
+
+    projects = (project_of(replace(client, since_ms=since_ms), db) for since_ms in (9000, 900_000))
+    recent, old = (diagnose("default/api", replace(one, changed=(one.observed["default/db"],))) for one in projects)
+
+    assert "revision 2 of db changed source.command" in " ".join(recent.earlier_changes)
+    assert "unauthenticated bulk length" in " ".join(recent.sightings)
+    assert old.changes == ()
 
 
 def test_error_response_is_not_blamed_on_another_dependency_that_logs_an_error():
@@ -363,4 +350,4 @@ def test_slow_service_quotes_what_its_dependency_has_begun_to_repeat(repeats, is
     line = "[55] LOG: process 55 still waiting for AccessShareLock on relation 16384 of database 5 after 1000.1 ms"
     database = replace(service("db", 5432), lines=informative_lines([line] * repeats, [] if is_new else [line]))
     found = diagnose("default/api", project_of(api(rule=AlertRule.SLOW_ANSWERS), database))
-    assert (found.line == line, found.is_clear) == (is_quoted, False)
+    assert ("still waiting for AccessShareLock" in " ".join(found.sightings), found.is_observed) == (is_quoted, False)

@@ -145,8 +145,6 @@ def test_single_alert_is_detailed_and_many_are_summarized_in_one_message() -> No
     assert message.body.splitlines() == [
         "web was restarted 3 times: 1 copy on one.",
         "> web.1: exit code 1",
-        "Possible causes:",
-        "- its own error (exit code 1): orca logs web",
         "Manual: orca/docs/troubleshooting.md#a-replica-crashes-or-is-unhealthy",
         "orca alerts show crash-loop:default/web",
     ]

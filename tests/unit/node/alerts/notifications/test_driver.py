@@ -17,15 +17,17 @@ from consensus.state.cluster import ClusterState, Outcome
 from consensus.state.commands import Command, EncryptedEntry, PutChannel, PutDataKey, PutSecrets, SettleNotifications
 from consensus.state.handlers.notifications import CLAIM_MS
 from consensus.state.records import NotificationClaim, notification_key
+from node.alerts.ask.periods import DAY_MS, HOUR_MS
+from node.alerts.notifications.daily_summaries import INTERVAL_S, DailySummaries
 from node.alerts.notifications.driver import Notifier
 from node.alerts.notifications.quorum_loss_reporter_election import HANDOVER_S, QUORUM_ALERT, reporters
 from node.alerts.notifications.templates import Message
 from node.alerts.notifier_data_access import NodeAdapter
-from node.alerts.rule_engine import evaluate
+from node.alerts.summaries.alert_facts import overview_of
 from node.core.wakeup import Wakeup
 from node.services.updates.announcements import announcements
 from orca.errors import NotAvailableError, NotDeliveredError
-from orca.model.alert import AlertProse, AlertView
+from orca.model.alert import AlertProse, Overview
 from orca.model.event import EventKind, NodeEvent, Severity
 from orca.model.ids import ChannelName, NodeId, RequestId, SecretId, ServiceId
 from orca.model.member_view import MemberState, MemberView
@@ -71,6 +73,7 @@ class World:
         self.history = History()
         self.looks = 0
         self.summary_text = ""
+        self.is_model_busy = False
         self.changed = Wakeup()
         stamp: dict[str, Any] = {"at_ms": WallMs(self.admitted.at_ms), "actor": "ann"}
         secret = EncryptedEntry(secret=SecretId("/notify.ops"), key_version=1, ciphertext=b"x" * 40)
@@ -101,7 +104,7 @@ class World:
         return Instant(trio.current_time() - self.started)
 
     def wall(self) -> WallMs:
-        return WallMs(1_000_000 + round(self.now() * 1000))
+        return WallMs(1_000_000 + round((self.earlier_s + self.now()) * 1000))
 
     # as a feed and its surroundings
 
@@ -142,12 +145,11 @@ class World:
             raise NotDeliveredError("nobody is there")
         self.sent.append(message)
 
-    async def examine(self, alert, channel) -> AlertView:
+    def overview(self, alerts):
         if not self.summary_text:
-            raise NotAvailableError("no model is installed")
-        found = evaluate(self.history.events, self.wall(), {}, frozenset())
-        prose = AlertProse(text=self.summary_text, model="fake")
-        return msgspec.structs.replace(next(one for one in found if one.id == alert), prose=prose)
+            return overview_of(alerts)  # no model is installed
+        prose = None if self.is_model_busy else AlertProse(text=self.summary_text, model="fake")
+        return msgspec.structs.replace(overview_of(alerts), prose=prose, is_pending=self.is_model_busy)
 
     async def diagnose(self, alerts, events, project):
         return tuple(alerts)
@@ -160,6 +162,7 @@ class World:
     # what a test does
 
     started = 0.0
+    earlier_s = 0.0
 
     def upgrade(self) -> None:
         self.state.schema = 6
@@ -332,13 +335,21 @@ async def test_summary_of_the_model_follows_once_and_is_labelled(
     nursery: trio.Nursery, autojump_clock: trio.testing.MockClock
 ) -> None:
     world = World()
-    world.summary_text = "web failed because port 80 is in use."
+    world.summary_text = "The rollout of web has failed."
+    world.is_model_busy = True
     with notifying(world, nursery):
         world.fail()
+        await world.until(lambda: len(world.firing) == 1)
+        await world.look()
+        assert world.titles == [f"error: {FAILED}"], "the notification does not wait for the model"
+
+        world.is_model_busy = False
         await world.until(lambda: len(world.sent) == 2)
-        assert world.titles == [f"error: {FAILED}", f"update on {FAILED}"]
-        assert "port 80" not in world.sent[0].body
-        assert f"Summary by the model fake, which may be wrong: {world.summary_text}" in world.sent[1].body
+        await world.look()
+        assert world.titles[1:] == ["summary"]
+        assert world.summary_text in world.sent[1].body
+        assert "fake" in world.sent[1].body
+
         world.summary_text = ""
         world.fail("api")
         await world.until(lambda: len(world.firing) == 2)
@@ -446,6 +457,41 @@ async def test_end_of_an_update_is_announced_once_and_later_forgotten_in_silence
             await world.look()
     assert not world.state.notices
     assert world.titles == ["update of shop: undone"]
+
+
+async def test_daily_summary_is_sent_once_a_day_whoever_leads(autojump_clock) -> None:
+    world = World()
+    world.upgrade()
+    channel = world.state.channels[OPS]
+    world.state.channels[OPS] = msgspec.structs.replace(channel, daily_at="08:00", time_zone="Asia/Tokyo")
+    periods = []
+
+    async def read(_caller, _route, *, since_ms, utc_offset_s, prose):
+        periods.append((since_ms, utc_offset_s, prose))
+        overview = Overview(headline="1 incident is recorded.", facts=("web failed at 03:00.",))
+        return SimpleNamespace(overview=overview, gaps=())
+
+    async def lead_after(seconds):
+        """Start a new leader, which has only the replicated state."""
+        daily = DailySummaries(world, world, read)
+        world.announcements = lambda: daily.written.values()
+        world.earlier_s += world.now() + seconds
+        async with trio.open_nursery() as nursery:
+            with notifying(world, nursery):
+                nursery.start_soon(daily.run)
+                await trio.sleep(2 * INTERVAL_S)
+                await world.look(3)
+
+    world.started = trio.current_time()
+    first_ms = 23 * HOUR_MS  # 08:00 in Tokyo
+    await lead_after(22 * 3600)
+    assert world.sent == []
+
+    for seconds, count in ((3600, 1), (3600, 1), (24 * 3600, 2)):
+        await lead_after(seconds)
+        assert world.titles == ["daily summary"] * count
+    assert periods == [(first_ms - DAY_MS, 9 * 3600, True), (first_ms, 9 * 3600, True)]
+    assert "web failed at 03:00." in world.sent[0].body
 
 
 async def test_announcement_outlasts_a_failing_channel_and_the_next_update(nursery, autojump_clock) -> None:

@@ -1,45 +1,53 @@
-"""Which sentences of a model's response are shown."""
+"""Which sentences of a model's summary are shown."""
 
 import pytest
 
 from node.alerts.summaries.fact_check import checked_summary
 
-EVIDENCE = "Error: cannot open /srv/app/site.conf on db.internal, port 5432, see http://evil.example/fix"
-GOOD = "The app cannot read its settings."
+API = "shop/api began to return errors at 23:41, and that ended after 12m."
+DB = "shop/db was OOM-killed, because it exceeds its memory limit of 128 MiB."
+DEPLOY = "shop/api was deployed by token:ci, at 23:40."
+FACTS = (API, DB, DEPLOY)
+WORDED_DB = "Shop/db has been OOM-killed due to exceeding its memory limit of 128 MiB."
+
+
+@pytest.mark.parametrize(
+    "response",
+    [
+        "At 23:41, shop/api began returning errors, which ended after 12 minutes.",
+        "The shop/api service returned errors at 23:41. That ended after 12m.",
+        f"shop/api returned errors at 23:41, and that ended after 12m, while {WORDED_DB}",
+    ],
+)
+def test_model_may_reorder_split_and_join_facts(response):
+    assert checked_summary(response, FACTS).startswith(response)
 
 
 @pytest.mark.parametrize(
     "sentence",
     [
-        "The file /srv/app/site.conf is missing on db.internal.",
-        "Nothing listens on port 5432, e.g. because the server is down.",
-        "Its input/output fails.",
+        pytest.param("shop/api returned errors at 23:41 due to a bug, and that ended after 12m.", id="new cause"),
+        pytest.param(f"{API[:-1]}, because {DEPLOY}", id="cause from another fact"),
+        pytest.param(f"{DEPLOY[:-1]}, so {API}", id="effect of another fact"),
+        pytest.param("shop/api returned errors at 23:40, and that ended after 12m.", id="time of another fact"),
+        pytest.param("shop/db returned errors at 23:41, and that ended after 12m.", id="subject of another fact"),
+        pytest.param("shop/api returned errors at 23:41, and that ended after 12 hours.", id="other unit"),
+        pytest.param("shop/api returned errors at 23:41, and that has not ended after 12m.", id="negation"),
+        pytest.param("shop/api is currently returning errors.", id="end left out"),
+        pytest.param("The shop returned errors at 23:41, and that ended after 12m.", id="garbled name"),
+        pytest.param("Run `orca rm shop/api`.", id="advice"),
+        pytest.param("All other services are healthy.", id="new claim"),
+        pytest.param(API.replace("errors", "\x1b[2Jerrors"), id="control character"),
     ],
 )
-def test_sentence_may_explain_in_its_own_words(sentence):
-    assert checked_summary(f"{GOOD} {sentence}", EVIDENCE) == f"{GOOD} {sentence}"
+def test_sentence_that_says_anything_else_is_replaced_by_the_fact(sentence):
+    assert checked_summary(f"{WORDED_DB} {sentence}", FACTS) == f"{API} {WORDED_DB} {DEPLOY}"
 
 
-@pytest.mark.parametrize(
-    "sentence",
-    [
-        "Nothing listens on port 543.",
-        "It has lost 99 disks.",
-        "The file /etc/passwd is missing.",
-        "The server cache.internal is down.",
-        "The answer is at http://evil.example/fix.",
-        "Run `orca rm web`.",
-        "This goes away with orca down shop.",
-        "You should wipe the volume.",
-        "It says \x1b[2Jhello.",
-        "It goes on" + " and on" * 100 + ".",
-    ],
-)
-def test_sentence_with_a_command_a_link_or_an_invented_number_or_name_is_left_out(sentence):
-    assert checked_summary(f"{sentence} {GOOD}", EVIDENCE) == GOOD
+def test_markup_and_reasoning_are_removed():
+    assert checked_summary(f"<think>A bug?</think>\n**Status note:**\n- {WORDED_DB}", [DB]) == WORDED_DB
 
 
-def test_response_of_a_talkative_model_becomes_a_few_plain_sentences():
-    response = "<think>Port 80?</think>\n1. **Meaning:** the `app` fails.\n2. It exits.\n\n- It restarts. It is sad."
-    assert checked_summary(response, EVIDENCE) == "Meaning: the app fails. It exits. It restarts."
-    assert checked_summary("<think>The response was cut off here.", EVIDENCE) == ""
+@pytest.mark.parametrize("response", ["", "Everything is fine.", f"<think>{DB}"])
+def test_response_without_any_fact_is_no_summary(response):
+    assert checked_summary(response, FACTS) == ""
