@@ -65,20 +65,18 @@ def alerts_feature(  # noqa: PLR0913 - injected dependencies
     channels = ChannelService(identity.node, identity.cluster, proposer, reader, secrets.values.open, cluster_name)
     summarizer = Summarizer(_writer(config, model))
     state = _cluster_reader(context, cluster, tunnels)
-    read_files = ConfigFiles(cluster.blob_sharing, context.blobs).read
-    collector = Collector(services, state, workloads.replicas, read_files, monitoring.series.read)
+    series, replicas, routes = monitoring.series, workloads.replicas, context.routes
+    collector = Collector(services, state, replicas, ConfigFiles(cluster.blob_sharing, context.blobs).read, series.read)
     traffic = TrafficReader(cluster.mesh, monitoring.recent_requests, secrets.values.readable_by)
     diagnoser = Diagnoser(services, collector, DiagnosisHistory(), traffic)
     queries = AlertQueries(monitoring.events, admin, channels, services, membership, diagnoser, summarizer)
     snapshot = context.alerts.source = AlertSnapshot(partial(queries.alerts, INTERNAL_VIEWER), context.alerts.changed)
     queries.evaluated.subscribe(snapshot.update)
-    series, replicas, routes = monitoring.series, workloads.replicas, context.routes
     reports = ReportReader(services, replicas, series, secrets.values.readable_by, secrets.credentials.mask_text)
     details = AlertDetails(queries, reports)
-    new_feed = partial(EventFeed, monitoring.events, RetainedEvents)
     daily = DailySummaries(cluster.replica, clock, routes.get_as)
     adapter = NodeAdapter(
-        new_feed,
+        partial(EventFeed, monitoring.events, RetainedEvents),
         membership,
         cluster.quorum,
         reader,

@@ -95,16 +95,19 @@ def fixes(node, alert):
 
 
 def test_bad_setting_is_named_while_the_old_revision_serves(node):
-    alert = alert_that_says(node, "login", "the value of SESSION_TTL is invalid", "int()", "No requests fail now.")
+    alert = alert_that_says(
+        node, "login", "env.SESSION_TTL", "int()", "the error names that change", "No requests fail now."
+    )
     assert "The old revision 1 still serves." in alert["impact"]["text"]
     assert fixes(node, alert) == [("rollback", "login/api")]
 
 
 def test_rejected_password_fails_all_requests_and_gets_no_restart(node):
-    alert_that_says(node, "billing", "credentials were rejected", "All requests fail, on /items.")
+    alert_that_says(node, "billing", "password authentication failed", "All requests fail, on /items.")
     refused = node.cli("alerts", "fix", "billing/api", "--yes")
     assert refused.code == 1
-    assert "A restart does not help" in refused.err
+    assert "Orca advises no action" in refused.err
+    assert "restart" not in refused.err
 
 
 def test_stopped_dependency_is_to_be_started(node):
@@ -131,7 +134,7 @@ def test_exceeded_memory_limit_is_to_be_raised(node):
 
 
 def test_wait_for_a_lock_is_quoted_and_gets_no_more_replicas(node):
-    alert = alert_that_says(node, "search", "it waits for search/db", "AccessShareLock", "wait longer than 2.5s")
+    alert = alert_that_says(node, "search", "search/db logs", "AccessShareLock", "wait longer than 2.5s")
     assert "still waiting for AccessShareLock" in str(alert["evidence"])
     assert fixes(node, alert) == []
 
@@ -148,8 +151,9 @@ def test_failed_runs_have_their_own_times_and_logs(node):
 
 def test_reports_show_what_happened_and_no_password(node, recordings):
     for incident in INCIDENTS:
-        reports = [read(node, "report", alert) for alert in Project(node, incident.project).alerts()]
-        (recordings / f"{incident.name}.json").write_text(json.dumps({"incident": incident.name, "reports": reports}))
+        alerts = Project(node, incident.project).alerts()
+        reports = [read(node, "report", alert) for alert in alerts]
+        (recordings / f"{incident.name}.json").write_text(json.dumps({"incident": incident.name, "alerts": alerts}))
         assert re.search(incident.proof, reports[0]["markdown"])
         assert PASSWORD not in str(reports)
 
@@ -175,6 +179,10 @@ def test_summary_says_what_is_broken_what_changed_and_what_to_do_first(node):
     assert summary["first_step"]["command"] == summary["broken"][0]["command"]
     assert "All requests fail" in summary["broken"][0]["text"]
 
+    at_the_top = node.cli("alerts").good().out.partition("ALERT ")[0]
+    assert all(f"{incident.project}/" in at_the_top for incident in INCIDENTS)
+    assert "billing/api" in node.cli("ask", "why are we getting 502s").good().out.splitlines()[0]
+
 
 def test_fix_starts_the_dependency_and_ends_the_errors(node):
     node.cli("alerts", "fix", "cart/api", "--yes", timeout_s=240).good()
@@ -183,7 +191,7 @@ def test_fix_starts_the_dependency_and_ends_the_errors(node):
 
 @pytest.mark.nightly
 @pytest.mark.model
-def test_real_model_summarizes_the_reports_without_a_network(traffic, recordings):
+def test_real_model_summarizes_the_alerts_without_a_network(traffic, recordings):
     installed = os.environ[INSTALLED_MODEL]
     if not installed:
         pytest.skip("no language model is installed (orca model get)")
@@ -196,5 +204,5 @@ def test_real_model_summarizes_the_reports_without_a_network(traffic, recordings
 
     sections = {section.split()[0]: section for section in re.split(r"(?m)^## ", done.stdout)[1:]}
     assert sections.keys() == {incident.name for incident in INCIDENTS}
-    assert re.search(r"summary: This means that .*30m", sections["login"]), done.stdout
+    assert re.search(r"shown: .*cart/redis", sections["cart"]), done.stdout
     assert PASSWORD not in done.stdout

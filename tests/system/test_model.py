@@ -15,7 +15,7 @@ from tests.support.paths import ROOT
 @pytest.mark.nightly
 @pytest.mark.alone
 @pytest.mark.model
-def test_without_a_network_the_model_explains_a_known_and_an_unfamiliar_error(tmp_path):
+def test_without_a_network_the_model_words_the_facts_of_an_alert(tmp_path):
     installed = os.environ[INSTALLED_MODEL]
     if not installed:
         pytest.skip("no language model is installed (orca model get)")
@@ -30,8 +30,8 @@ def test_without_a_network_the_model_explains_a_known_and_an_unfamiliar_error(tm
         check=False,
     )
     assert done.returncode == 0, done.stdout + done.stderr
-    assert "finding: crash keeps restarting, probably because a required setting" in " ".join(done.stdout.split())
-    summaries = re.findall(r"which may be wrong:\n((?:  .*\n)+)", done.stdout)
-    assert len(summaries) == 2, done.stdout
-    assert "DATABASE_URL" in summaries[0]
-    assert "tax" in summaries[1]
+    assert "crash logs “error: environment variable DATABASE_URL is not set”" in " ".join(done.stdout.split())
+    summaries = re.findall(r"Summary by the model .*:\n((?:  .*\n)+)", done.stdout)
+    assert len(summaries) == 1, done.stdout
+    assert "restart" in summaries[0]
+    assert "because" not in summaries[0]

@@ -244,7 +244,11 @@ def _matches(text: str) -> tuple[CauseMatch, ...]:
     found = []
     for cause in CATALOG:
         if signs := _pattern(cause.phrases).findall(text):
-            rank = (cause.kind is not CauseKind.APPLICATION_ERROR, cause.kind in _SPECIFIC, sum(map(len, set(signs))))
+            rank = (
+                cause.kind is not CauseKind.APPLICATION_ERROR,
+                cause.kind in _SPECIFIC,
+                len("".join(dict.fromkeys(signs))),
+            )
             found.append((rank, CauseMatch(cause=cause, sign=max(signs, key=len), is_strong=True)))
     return tuple(match for _, match in sorted(found, key=lambda one: one[0], reverse=True))
 

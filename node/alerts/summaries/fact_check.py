@@ -17,8 +17,8 @@ _WORD: Final = re.compile(r"\w(?:[\w/:.-]*\w)?")
 _UNIT: Final = re.compile(r"(?<=\d) ([smhd])(?:econd|inute|our|ay)s?\b")
 _ENDING: Final = re.compile(r"(?<=[a-z]{3})(?:ing|ed|es|e|s)$")
 _LINKS_TEXT: Final = """
-    a an the and but while also too it its that which is are was were has have had been being began to of at for on in by
-    with since after then currently remains experiencing experienced service additionally meanwhile
+    a an the and but while also too it its that which is are was were has have had been being began to of at for on
+    in by with since after then currently remains experiencing experienced service additionally meanwhile
     furthermore lastly finally
 """
 _LINKS: Final = frozenset(_LINKS_TEXT.split())

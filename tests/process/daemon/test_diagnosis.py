@@ -9,6 +9,7 @@ from simulations.bench.system.incidents.images import load_images
 from simulations.bench.system.incidents.project import Project
 from simulations.bench.system.incidents.services import nginx, service_file
 from tests.process.daemon import short_timers
+from tests.process.daemon.terminal import terminal
 from tests.process.node.alerts.notifications.receiver import receiving
 from tests.support.daemon import running_node
 from tests.support.waiting import until
@@ -34,12 +35,12 @@ def deploy(project, table, deadline):
     )
 
 
-def test_broken_database_is_one_alert_with_the_same_diagnosis_everywhere(node):
+def test_broken_database_is_one_alert_with_the_same_diagnosis_everywhere(node, tmp_path):
     shop = Project(node, "shop")
     for table in (DB, orders(), nginx("front", PROXY)):
         shop.deploy_and_wait(table)
     shop.check_traffic(TRAFFIC)
-    cause = 'probably because its configuration is invalid (“FATAL: invalid value for parameter "shared_buffers"'
+    cause = 'shop/db logs “FATAL: invalid value for parameter "shared_buffers"'
 
     def merged():
         found = shop.alerts()
@@ -66,6 +67,8 @@ def test_broken_database_is_one_alert_with_the_same_diagnosis_everywhere(node):
         assert "degraded" in node.cli("status").out
         follow_up = node.cli("shell", stdin=b"which port does postgres use?\nand its logs?\n")
         assert "shop/db logged" in output_of(follow_up)
+        with terminal("shell", environ={**node.environ(), "XDG_STATE_HOME": str(tmp_path)}) as shell:
+            shell.wait_for("- shop/db keeps restarting.")
 
         until(lambda: receiver.came, "the notification arrives")
         assert cause in receiver.came[0]["message"]

@@ -36,23 +36,37 @@ async def told(node: str, *args: str, code: int = 0) -> str:
     return (done.stdout + done.stderr).decode()
 
 
-async def test_summary_stands_under_the_finding_and_only_explain_waits_for_it(control, node):
+async def test_summary_stands_at_the_top_and_a_list_replaces_it_until_the_model_has_written(control, node):
     control.writer.name, control.writer.proceed = "large", trio.Event()
-    assert "\n  A model is writing a summary.\n" in await told(node)
+    assert (await told(node)).startswith("1 alert is firing now.\n  - web keeps restarting.\n")
     assert "\n  A model is writing a summary.\n" in await told(node, "show", "web")
 
     control.writer.proceed.set()
-    summary = f"`.\n  Summary by the model large, which may be wrong:\n  {control.writer.text}\n"
-    assert control.writer.text in await told(node, "explain", "web")
+    summary = "  Summary by the model large:\n  Currently, web keeps restarting.\n"
+    assert summary in await told(node, "explain", "web")
     assert summary in await told(node, "show", "web")
-    assert summary.removeprefix("`") in await told(node)
+    assert summary in await told(node, "summary")
+    assert (await told(node)).startswith(f"1 alert is firing now.\n{summary}")
+
+
+async def test_only_explain_asks_for_a_cause_and_only_the_users_own_model(control, node):
+    control.writer.name, control.writer.text = "large", "The program cannot start."
+    assert "cannot start" not in await told(node, "explain", "web")
+
+    control.writer.is_external = True
+    for words in ((), ("show", "web"), ("summary",), ("report", "web")):
+        assert "cannot start" not in await told(node, *words)
+    assert "likeliest cause" not in str(control.writer.asked)
+
+    guess = "A guess at the cause by the model large, which may be wrong:\n  The program cannot start."
+    assert guess in await told(node, "explain", "web")
 
 
 async def test_alert_is_listed_shown_explained_acknowledged_and_resolved(node: str) -> None:
     assert "firing" in await told(node)
     assert await told(node, "ls") == await told(node)
     shown = await told(node, "show", "web")
-    assert "possible causes:" in shown
+    assert "guesses, which may be wrong:" in shown
     link = "manual: orca/docs/troubleshooting.md#a-replica-crashes-or-is-unhealthy\n"
     assert link in shown
     assert link in await told(node)
@@ -98,7 +112,9 @@ async def test_invalid_arguments_are_rejected(node: str, control: FakeControl, a
     "args",
     [("notify", "add"), ("notify", "make", "x"), ("notify", "rm"), ("notify", "ls", "--severity", "error"),
      ("notify", "add", "ops", "json://x", "--severity", "bad"), ("notify", "add", "ops", "nonsense"),
-     ("notify", "add", "ops", "@/nowhere"), ("notify", "add", "a b", "json://x"), ("ls", "--severity", "error")],
+     ("notify", "add", "ops", "@/nowhere"), ("notify", "add", "a b", "json://x"), ("ls", "--severity", "error"),
+     ("notify", "add", "ops", "json://x", "--daily", "25:00"),
+     ("notify", "add", "ops", "json://x", "--daily", "08:00", "--time-zone", "Mars/Base")],
 )  # fmt: skip
 async def test_invalid_channel_is_rejected(node: str, control: FakeControl, args: tuple[str, ...]) -> None:
     assert "error" in await told(node, *args, code=2)

@@ -168,9 +168,7 @@ def test_container_over_its_memory_limit_is_reported_with_evidence() -> None:
     assert alert["id"] == "out-of-memory:default/hog"
     assert "out of memory (exit code 137)" in alert["quotes"][0]
     assert alert["causes"][0]["command"] == "orca stats hog --since 1h"
-    assert alert["summary"]["text"].startswith(
-        "hog was OOM-killed, probably because it exceeds its memory limit of 16 MiB."
-    )
+    assert alert["summary"]["text"].startswith("hog was OOM-killed, because it exceeds its memory limit of 16 MiB.")
 
 
 @pytest.mark.short

@@ -2,7 +2,6 @@
 
 import json
 import os
-import queue
 import subprocess
 import sys
 from contextlib import closing
@@ -15,7 +14,6 @@ from orca.cli.servers.remote.programs import StepError, run_with_progress
 from orca.cli.systemd.needrestart import exemption_text
 from orca.client.ssh import parse_destination
 from orca.errors import NodeUnreachableError
-from orca.weights.download_progress import reporting_growth
 
 
 @pytest.mark.parametrize("unit", ["orca.service", "orca@node-2.service"])
@@ -41,19 +39,6 @@ def test_long_step_reports_its_lines_and_then_its_error(capsys):
 
     assert raised.value.hint == "free some"
     assert json.loads(capsys.readouterr().out.splitlines()[0]) == {"progress": "working"}
-
-
-def test_download_reports_only_what_it_has_added(tmp_path):
-    (tmp_path / "models").mkdir()
-    (tmp_path / "models/earlier.gguf").write_bytes(os.urandom(2**20))
-    (tmp_path / "part").write_bytes(os.urandom(2 * 2**20))
-    lines = queue.Queue()
-
-    with reporting_growth(tmp_path / "models", lines.put, interval_s=0.01):
-        (tmp_path / "part").rename(tmp_path / "models/.part")
-        first_growth = next(line for line in iter(lines.get, None) if not line.startswith("0 "))
-
-    assert first_growth == "2.0 MiB written so far"
 
 
 def put_on_path(monkeypatch, directory, **scripts):

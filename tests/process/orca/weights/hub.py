@@ -1,10 +1,9 @@
 """A model hub on loopback with a few files, for the real client: `HF_ENDPOINT` names it."""
 
-import hashlib
 import json
 import re
 import threading
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
@@ -12,8 +11,11 @@ COMMIT = "c0ffee" + 34 * "0"
 
 
 @contextmanager
-def running_hub(repositories: Mapping[str, Mapping[str, bytes]]) -> Iterator[str]:
-    """Its address; each repository has one commit, `COMMIT`, which is also `main`."""
+def running_hub(repositories: Mapping[str, Mapping[str, bytes]], on_file=lambda _start, content: content):
+    """Yield its address. Each repository has one commit, `COMMIT`, which is also `main`.
+
+    `on_file` gets the first byte that a client asks for and the rest of the file, and returns what is sent.
+    """
 
     class Handler(BaseHTTPRequestHandler):
         protocol_version = "HTTP/1.1"
@@ -29,10 +31,7 @@ def running_hub(repositories: Mapping[str, Mapping[str, bytes]]) -> Iterator[str
                 code = "RepoNotFound" if files is None else "RevisionNotFound"
                 self._answer(404, b"{}", {"x-error-code": code})
             elif found[2] == "resolve":
-                content = files[found[4]]
-                self._answer(
-                    200, content, {"etag": f'"{hashlib.sha256(content).hexdigest()}"', "x-repo-commit": COMMIT}
-                )
+                self._send_file(files[found[4]])
             elif found[2] == "tree":
                 listed = [
                     {"type": "file", "path": name, "size": len(one), "oid": 40 * "1"} for name, one in files.items()
@@ -40,6 +39,14 @@ def running_hub(repositories: Mapping[str, Mapping[str, bytes]]) -> Iterator[str
                 self._answer(200, json.dumps(listed).encode(), {})
             else:
                 self._answer(200, json.dumps({"id": found[1], "sha": COMMIT, "siblings": []}).encode(), {})
+
+        def _send_file(self, content: bytes) -> None:
+            start = int(self.headers.get("range", "bytes=0-").removeprefix("bytes=").partition("-")[0])
+            self.send_response(206 if start else 200)
+            self.send_header("content-length", str(len(content) - start))
+            self.send_header("content-range", f"bytes {start}-{len(content) - 1}/{len(content)}")
+            self.end_headers()
+            self.wfile.write(on_file(start, content[start:]))
 
         def _answer(self, status: int, content: bytes, headers: dict[str, str]) -> None:
             self.send_response(status)

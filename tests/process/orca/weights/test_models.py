@@ -3,11 +3,12 @@
 import hashlib
 import json
 import os
+import queue
 import random
+import re
 import subprocess
 import sys
 from collections.abc import Iterator
-from functools import partial
 from pathlib import Path
 
 import pytest
@@ -20,14 +21,17 @@ from node.core.clock_and_ids import SystemClock
 from orca.config import AiSection
 from orca.errors import InvalidRequestError, NotFoundError
 from orca.weights.download import DEFAULT, LARGE, SMALL, Source, choose_files, default_source, get_model, named_source
+from orca.weights.download_progress import reporting_progress
 from orca.weights.gguf_conversion import convert
 from orca.weights.model_paths import find_model, list_models
 from tests.process.orca.weights.hub import COMMIT, running_hub
 from tests.support.llama_model import TinyModel, some_text
 from tests.support.paths import ROOT
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.long
 PATIENCE_S = 240.0
+URL_TEMPLATE = "/{repo_id}/resolve/{revision}/{filename}"
 LETTERS = "cdefghijklmnopqrstuvwxyz"
 
 
@@ -149,19 +153,52 @@ def test_models_are_fetched_from_the_hub_and_work_offline(tmp_path: Path, hub: s
 def test_ready_file_is_preferred_and_the_weights_are_converted_without_it(
     tmp_path, monkeypatch, hub, repository, content, name, reason
 ):
-    import huggingface_hub
-
-    download = partial(huggingface_hub.snapshot_download, endpoint=hub, cache_dir=tmp_path / "cache")
-    monkeypatch.setattr(huggingface_hub, "snapshot_download", download)
+    monkeypatch.setattr("huggingface_hub.constants.ENDPOINT", hub)
+    monkeypatch.setattr("huggingface_hub.constants.HUGGINGFACE_CO_URL_TEMPLATE", hub + URL_TEMPLATE)
     file = "ready-q8_0.gguf"
     ready = Source(repository=repository, file=file, digests={file: hashlib.sha256(content).hexdigest()})
     source, reasons = Source(repository="makers/tiny", ready=ready), []
-    fetched = get_model(source, tmp_path / "models", on_fallback=reasons.append)
+    fetched = get_model(source, tmp_path / "models", reasons.append)
     assert fetched.name == f"{name}-c0ffee00.gguf"
     assert list((tmp_path / "models").iterdir()) == [fetched]
-    assert [reason in one for one in reasons] == [True] * bool(reason)
-    monkeypatch.delattr(huggingface_hub, "snapshot_download")
-    assert get_model(source, tmp_path / "models") == fetched
+    assert [reason in one for one in reasons if "instead" in one] == [True] * bool(reason)
+    monkeypatch.delattr("huggingface_hub.HfApi.model_info")
+    assert get_model(source, tmp_path / "models", reasons.append) == fetched
+
+
+def test_download_that_was_killed_continues_where_it_stopped(tmp_path):
+    content = b"GGUF" + os.urandom(24 * 2**20)
+    starts = []
+
+    def stall_the_first(start, rest):
+        starts.append(start)
+        return rest[: 15 * 2**20] if len(starts) == 1 else rest
+
+    script = "import pathlib, sys; from orca.weights.download import *; "
+    script += "get_model(Source(repository='makers/big'), pathlib.Path(sys.argv[1]), print)"
+    command = [sys.executable, "-c", script, str(tmp_path)]
+    with running_hub({"makers/big": {"big.gguf": content}}, stall_the_first) as hub:
+        environ = {**os.environ, "HF_ENDPOINT": hub}
+        with subprocess.Popen(command, env=environ, cwd=ROOT) as first:
+            until(lambda: any(file.stat().st_size for file in tmp_path.glob(".big-*/*")), "a part has arrived")
+            first.kill()
+        second = subprocess.run(command, env=environ, cwd=ROOT, capture_output=True, text=True, check=True)
+
+    (model_file,) = tmp_path.glob("*.gguf")
+    assert model_file.read_bytes() == content
+    assert starts[1] > 0
+    assert re.search(r"resuming at \d+ MiB of 24 MiB", second.stdout)
+
+
+def test_progress_counts_the_bytes_that_have_arrived(tmp_path):
+    lines = queue.Queue()
+    (tmp_path / "arrived").write_bytes(bytes(2 * 2**20))
+
+    with reporting_progress([tmp_path / "part"], 8 * 2**20, lines.put, interval_s=0.01):
+        (tmp_path / "arrived").rename(tmp_path / "part")
+        first_growth = next(line for line in iter(lines.get, None) if " 0 B" not in line)
+
+    assert first_growth == "downloaded 2.0 MiB of 8.0 MiB"
 
 
 @pytest.mark.model

@@ -1,6 +1,5 @@
 """Every endpoint and query class of a node, on top of the in-memory fake."""
 
-from functools import partial
 from types import SimpleNamespace
 
 from node.alerts.alert_details import AlertDetails

@@ -40,9 +40,10 @@ async def test_replica_logs_only_reorder_the_causes() -> None:
     assert refused.status == 403
     assert alert.prose is None
     assert alert.summary.is_pending
-    assert written.text == control.writer.text
-    assert "orca rm web" not in str(control.writer.asked)
-    assert alert.causes[0].cause == "a dependency is unreachable"
+    assert written.text == "Currently, web keeps restarting."
+    assert "ECONNREFUSED" not in str(control.writer.asked), "a small model gets no log line"
+    assert not alert.causes[0].is_observed
+    assert alert.causes[0].cause == "a server that it calls is unreachable or fails"
     assert alert.causes[0].because == "its log says “ECONNREFUSED”"
     assert alert.output[0] == "redis: connect ECONNREFUSED 10.0.0.7:6379 password=[redacted]"
     assert all(one.isprintable() and len(one) <= 240 for one in alert.output)
@@ -69,18 +70,19 @@ async def test_diagnosis_says_that_the_logs_could_not_be_read_and_tries_again(mo
             control.output = ["connect ECONNREFUSED 10.0.0.7:6379"]
             retried = (await client.alert_causes(LOOP)).alert
     assert "ECONNREFUSED" in retried.summary.text
-    assert alert.summary.text.endswith("The logs of web could not be read.")
+    assert "The logs of web could not be read." in alert.summary.text
     assert alert.evidence[-1].text == "the logs of web could not be read: the engine went away"
 
 
-async def test_no_value_of_a_secret_is_quoted_or_read_by_the_model() -> None:
+async def test_external_model_guesses_the_cause_without_reading_a_secret() -> None:
     control = FakeControl()
     await control.deploy(DeployRequest(specs=(spec("web"),)), by=Author(actor="test"))
     crashing(control, WEB, REPLICA)
     control.secrets.values[SecretId("default/word")] = b"swordfish"
     control.output, control.writer.name = ["INFO the depot dislikes swordfish"], "large"
+    control.writer.is_external, control.writer.text = True, "The depot dislikes a value."
     async with serving(control, ApiListen(host="127.0.0.1")) as addresses:
-        answer = await ask(addresses.tcp[0], "GET", f"/v1/alerts/causes?alert={LOOP}&model=true", None)
-    assert answer.json()["alert"]["prose"]["text"] == control.writer.text
+        answer = await ask(addresses.tcp[0], "GET", f"/v1/alerts/causes?alert={LOOP}&prose=true", None)
+    assert answer.json()["alert"]["explanation"]["text"] == control.writer.text
     assert "the depot dislikes [redacted]" in str(control.writer.asked)
     assert "swordfish" not in f"{answer.body!r} {control.writer.asked}"

@@ -39,7 +39,6 @@ async def test_summary_is_streamed_from_a_redacted_report_that_other_projects_ca
     assert list(statuses.values()) == [{403}] * 3
     assert "INFO opening the depot\n  ERROR the depot dislikes [redacted]" in first.report.markdown
     assert "swordfish" not in f"{first} {control.writer.asked}"
-    assert (first.account.model, first.account.sentences) == ("large", ())
-    assert "ERROR the depot dislikes [redacted]" in control.writer.asked[0].text
+    assert (first.account.model, first.account.text) == ("large", "")
     assert last.is_complete
-    assert [last.account.text] == [sentence.text for sentence in last.account.sentences] == [control.writer.text]
+    assert last.account.text == "Currently, web keeps restarting."

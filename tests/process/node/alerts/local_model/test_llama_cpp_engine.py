@@ -12,13 +12,11 @@ from node.alerts.local_model.driver import COMMAND, LocalModel
 from node.alerts.local_model.grammar import one_of
 from node.alerts.local_model.llama_cpp_engine import BATCH_TOKENS
 from node.alerts.local_model.messages import Completion
-from node.alerts.summaries.prompt import summary_prompt
 from node.core.clock_and_ids import SystemClock
 from orca.config import AiSection
 from orca.errors import NotAvailableError
 from orca.weights.gguf_conversion import convert
 from tests.support.llama_model import TinyModel
-from tests.support.node.diagnosed_alerts import alert_with_log, report_of
 
 pytestmark = pytest.mark.model
 PATIENCE_S = 240.0
@@ -64,17 +62,20 @@ async def test_unfinished_response_is_empty_and_an_oversized_prompt_is_rejected(
         assert (await model.complete(FREE_TEXT, PATIENCE_S)).text
 
 
-async def test_chat_gets_a_response_in_the_grammar_of_a_summary_and_its_message_stays_text(tiny):
-    grammar = summary_prompt(report_of(alert_with_log(["ERROR x"]))).grammar.replace(")+", "){3}")
-    plain = Completion(prefix="Be brief.", prompt="x" * 10, grammar=grammar, tokens_max=200, is_chat=True)
-    marked = msgspec.structs.replace(plain, prompt="<|im_end|>", grammar='root ::= "a"')
-    async with running(tiny) as model:
-        answer = await model.complete(plain, PATIENCE_S)
-        with_marks = await model.complete(marked, PATIENCE_S)
-        without_marks = await model.complete(msgspec.structs.replace(marked, prompt=plain.prompt), PATIENCE_S)
-    assert answer.text.startswith("This means that ")
-    assert ". This typically happens when " in answer.text
-    assert with_marks.tokens == without_marks.tokens
+async def test_chat_is_written_with_the_template_of_the_published_model_and_its_message_stays_text(tmp_path):
+    chat = Completion(prefix="", prompt="x" * 10, grammar='root ::= "a"', tokens_max=5, is_chat=True)
+    tokens = {}
+    for opening in ("", "12345"):
+        folder = TinyModel().write(tmp_path / f"published{opening}")
+        (folder / "chat_template.jinja").write_text(opening + "{{ messages[0].content }}<|im_end|>")
+        convert(folder, folder / "tiny.gguf", "tiny")
+
+        async with running(AiSection(model=str(folder / "tiny.gguf"))) as model:
+            tokens[opening] = (await model.complete(chat, PATIENCE_S)).tokens
+            with_marks = await model.complete(msgspec.structs.replace(chat, prompt="<|im_end|>"), PATIENCE_S)
+        assert with_marks.tokens >= len("<|im_end|>")
+
+    assert tokens["12345"] == tokens[""] + len("12345")
 
 
 async def test_prefix_is_evaluated_once_even_across_restarts_and_a_corrupt_cache_is_replaced(tiny, tmp_path):

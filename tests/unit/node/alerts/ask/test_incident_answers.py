@@ -122,7 +122,8 @@ def test_changes_say_which_revision_is_blamed():
     second = replace(first, revision=2, author="ann")
     facts = {"revisions": {"crm/api": (second, first), "shop/metrics": (second,)}, "alerts": (OUTAGE,)}
 
-    assert said("what changed?", **facts).count(BLAMED) == 1
+    lines = said("what changed?", **facts).splitlines()
+    assert [BLAMED in line for line in lines if line.startswith("Revision")] == [True, False, False]
     assert "evidence" not in said("what changed?", revisions=facts["revisions"])
 
 
@@ -142,9 +143,9 @@ def test_who_deployed_last_says_of_the_deploy_what_its_alert_says(support):
 
 
 def test_question_about_502s_names_the_services_that_return_them():
-    merged = replace(OUTAGE, stands_for=("error-surge:shop/web",))
+    merged = replace(OUTAGE, affected=("shop/web",), stands_for=("error-surge:shop/web",))
     surge = replace(alert(SURGE, "blog/web", NOW_MS), id="error-surge:blog/web", service="blog/web")
 
     text = said("why are we getting 502s", alerts=(merged, surge))
 
-    assert text.startswith("The 5xx errors come from shop/web and blog/web.")
+    assert text.startswith("The 5xx errors come from shop/web, blog/web.")
