@@ -60,11 +60,11 @@ def alert(cluster):
 def test_command_prints_the_summary_under_the_finding(cluster, alert, model):
     shown = cluster.orca("alerts", "explain", alert).out
 
-    finding, name, summary = re.split(r"Summary by the model (\S+), which may be wrong:\n", shown)
+    finding, name, summary = re.split(r"Summary by the model (\S+):\n", shown)
     assert model.name.startswith(name)
     assert ERROR in " ".join(finding.split())
     assert CHANGED_FILE in finding
-    assert re.match("This means that [^:]*database", " ".join(summary.split())), shown
+    assert "comments/isso" in summary.partition("rule crash-loop")[0], shown
     assert PASSWORD_MARK not in shown
 
 
@@ -78,7 +78,7 @@ def test_alert_page_shows_the_summary(cluster, alert, model):
 
         (summary,) = wait_for(lambda: page.texts(".headline .model-summary:has(.model)"), "the model has finished")
 
-        assert model.name.startswith(re.search(r"Summary by the model (\S+),", summary)[1])
-        assert "database" in summary
+        assert model.name.startswith(re.search(r"Summary by the model ([^\s:]+)", summary)[1])
+        assert "comments/isso" in summary
         assert PASSWORD_MARK not in page.see("main", "Export Markdown")
         assert page.problems() == []

@@ -10,12 +10,11 @@ The `development` set is for tuning. The `held_out` set has its own applications
 generalizes, so do not read it or tune on it. The `on_call` set is labelled by reading what `--record` writes, because
 the scores do not show whether an alert names the right change or proposes a useful fix.
 
-The `unseen` set is labelled in the same way, for its summaries and offered fixes. One Orca command cures 18 of its 30
-incidents, and none cures the other 12. The prompt for summaries is tuned on the other sets. The offered fixes are
-tuned on this one too, so measuring a change to them takes a new set.
+The `unseen` set is labelled in the same way, for its offered fixes. One Orca command cures 18 of its 30
+incidents, and none cures the other 12. The offered fixes are tuned on it.
 
-The `fresh` set measures the wording of alerts, and `nights` their summaries of a period. Both were written before
-the change that they measure, so do not read them or tune on them.
+The `fresh` set measures the wording of alerts, and `nights` their summaries of a period. Both are labelled by reading
+the recordings. Do not tune on them.
 
 The root service is the one that an operator has to change or start to end the incident.
 
