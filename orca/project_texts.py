@@ -10,7 +10,7 @@ from orca.backup_times import format_time
 from orca.model.failover_view import FailoverStandbyView, FailoverView
 from orca.model.ids import display_name
 from orca.model.preview import Allowance, CopyView
-from orca.model.restore import RESTORE_STEPS, RestorePlan, RestorePoint, RestoreStatus, SourceKind
+from orca.model.restore import RESTORE_STEPS, RestorePhase, RestorePlan, RestorePoint, RestoreStatus, SourceKind
 from orca.model.units import format_bytes, format_duration
 from orca.model.wording import PlanText
 
@@ -54,9 +54,19 @@ def _restored_code(plan: RestorePlan) -> Iterator[str]:
 
 
 def restore_status_text(status: RestoreStatus) -> str:
-    """Say who began a restore, and how far it is."""
-    progress = "; ".join((RESTORE_STEPS[status.phase], *status.failure.splitlines()))
-    return f"restore of {format_time(status.began_at_ms)} by {status.actor}: {progress}"
+    """Say to which time a restore returns, who began it, and how far it is."""
+    action = "undo, back" if status.is_undo else "restore"
+    if status.sources:
+        # Volumes that come from backups each have their own time.
+        oldest = format_time(min(source.at_ms for source in status.sources))
+        newest = format_time(max(source.at_ms for source in status.sources))
+        action += f" to {newest}" if oldest == newest else f" to between {oldest} and {newest}"
+
+    step = RESTORE_STEPS[status.phase]
+    if status.is_undo and status.phase is RestorePhase.DONE:
+        step = "the replaced data is back"
+    progress = "; ".join((step, *status.failure.splitlines()))
+    return f"{action}, begun by {status.actor} at {format_time(status.began_at_ms)}: {progress}"
 
 
 def restore_point_note(point: RestorePoint) -> str:
@@ -113,7 +123,7 @@ def withheld_text(allows: Collection[str]) -> str:
 def preview_text(preview: CopyView, now_ms: int) -> str:
     """Format a preview as `preview of shop; at pr-7.shop.example; no outgoing connections; expires in 3d`."""
     if preview.is_expired:
-        return f"preview of {preview.source}; has expired, and is being deleted"
+        return f"preview of {preview.source}; is being deleted"
 
     expiry = "does not expire"
     if preview.expires_at_ms is not None:

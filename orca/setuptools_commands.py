@@ -14,7 +14,12 @@ from setuptools.command.sdist import sdist
 
 _ROOT = Path(__file__).parent.parent
 _MANUAL_ARCHIVE = "node/api/dashboard/manual.zip"
-_MANUAL_SETTINGS = (".mkdocs/mkdocs.yml", ".mkdocs/hooks.py", ".mkdocs/theme/manual.css")
+_MANUAL_SETTINGS = (
+    ".mkdocs/mkdocs.yml",
+    ".mkdocs/hooks.py",
+    ".mkdocs/theme/manual.css",
+    ".mkdocs/theme/search/main.js",
+)
 _MANUAL_SUFFIXES = (".html", ".css", ".js", ".json", ".png", ".ico", ".woff2")
 """The theme also has its fonts in formats that no current browser loads."""
 

@@ -1,4 +1,4 @@
-"""Predict where a deploy places its replicas, or where a lost node's go, by running the planner on a copy of the state.
+"""Predict where replicas go after a deploy, a drain or a loss, by running the planner on a copy of the state.
 
 Time stands still, and every node does at once what a plan says. So the prediction has the scheduler's own rules and
 order, including the capacity that an update needs while old and new replicas overlap.
@@ -18,8 +18,9 @@ from consensus.scheduler.failover.owner_health import TAKEOVER_AFTER_MS
 from consensus.scheduler.observed_state import ObservedState
 from consensus.scheduler.planner import Planner, placement_blocker
 from consensus.state.cluster import ClusterState, ServiceRecord
-from consensus.state.commands import CommitPlan, PutServices
+from consensus.state.commands import CommitPlan, DrainNode, PutServices
 from consensus.state.failover_records import FailoverGroup, FailoverPhase
+from consensus.state.handlers.nodes import apply_node
 from consensus.state.handlers.plans import apply_plan
 from consensus.state.handlers.revisions import add_revision, next_revision
 from consensus.state.host_ties import choose_home
@@ -96,6 +97,11 @@ class Forecast:
             record = state.services[entry.spec.id]
             current = replace(record.current, spec=replace(record.spec, depends_on=()))
             state.services[record.id] = replace(record, revisions=(*record.revisions[:-1], current))
+        self._settle()
+
+    def drain(self, command: DrainNode) -> None:
+        """Move the replicas that can leave the node without waiting for a job or for the move of a volume."""
+        apply_node(self.state, self.state.revision, command)
         self._settle()
 
     def lose(self, nodes: Set[NodeId], winner: int | None = None, only: set[ProjectName] | None = None) -> None:

@@ -93,7 +93,7 @@ def explain_allocation(situation: SchedulingContext, fleet: NodeTable, one: Allo
         return _explain_unreachable(situation, record, one)
     complaint = places.move_reason(record, one)
     if complaint:
-        return f"must move because {complaint}: {_explain_pending_move(situation, fleet, record, one)}"
+        return f"must move because {complaint}: {explain_pending_move(situation, fleet, record, one)}"
     if one.template != record.current.template:
         return "runs an older revision and " + _explain_outdated(record)
     home, tie = home_of(situation.state, record.spec), host_tie(record.spec)
@@ -132,9 +132,7 @@ def _explain_unreachable(situation: SchedulingContext, record: ServiceRecord, on
     return "its node is unreachable; it counts as lost until the node returns"
 
 
-def _explain_pending_move(
-    situation: SchedulingContext, fleet: NodeTable, record: ServiceRecord, one: Allocation
-) -> str:
+def explain_pending_move(situation: SchedulingContext, fleet: NodeTable, record: ServiceRecord, one: Allocation) -> str:
     """Describe what an allocation is waiting for before it can move."""
     at_ms = situation.places.drain_deadline_ms(one)
     if at_ms is not None and situation.now_ms >= at_ms:

@@ -55,7 +55,7 @@ from consensus.state.commands.updates import UpdateCommand
 from consensus.state.drill import confine
 from consensus.state.handlers.acme_orders import apply_order
 from consensus.state.handlers.alerts import apply_alert
-from consensus.state.handlers.audit import apply_audit_event, record_audit
+from consensus.state.handlers.audit import apply_audit_event, record_audit, token_label
 from consensus.state.handlers.backups import apply_backup
 from consensus.state.handlers.certificate_authorities import apply_authority
 from consensus.state.handlers.cluster_settings import apply_cluster_command
@@ -164,6 +164,7 @@ def apply(state: ClusterState, index: LogIndex, command: Command) -> Outcome:
     request_id = None if asked is None else asked.request_id
     if request_id is not None and request_id in state.requests:
         return state.requests[request_id]
+    token = "" if asked is None else token_label(state, command)
     try:
         _check_stamps(state, command, request_id)
         done = _dispatch(state, StateRevision(int(index)), command)
@@ -174,7 +175,7 @@ def apply(state: ClusterState, index: LogIndex, command: Command) -> Outcome:
             revision=state.revision, changes=done.changes, leases=done.leases, secrets=done.secrets, ticket=done.ticket
         )
     if asked is not None:
-        record_audit(state, index, asked, outcome)
+        record_audit(state, index, asked, outcome, token)
     if request_id is not None and len(request_id) <= NAME_MAX:
         _remember(state, request_id, outcome)
     return outcome

@@ -86,6 +86,15 @@ class ProjectRestore(Record, frozen=True, kw_only=True):
     """Whether it only keeps the data for an update; see `handlers.checkpoints`. Since schema 6."""
     left_by_update: tuple[VolumeSource, ...] = ()
     """What a failed update left. The history drops it if space is short, as that update may have filled the pool."""
+    is_undo: bool = False
+    """Whether it undoes an earlier restore or an update. Since schema 8."""
+
+    @property
+    def is_last_to_replace(self) -> bool:
+        """Whether an undo takes back this restore. One that has failed has usually changed nothing."""
+        if not self.replaced:
+            return False
+        return self.is_on_mixture or self.replaced[-1].at_ms == self.began_at_ms
 
     @property
     def must_keep_failed_update(self) -> bool:

@@ -61,3 +61,5 @@ class SchemaGate:
     TABLE_CHECKSUMS: Final = 8  # the findings of an update tell whether two tables have the same rows
     FIREWALLED_PORTS: Final = 8  # the hosts' firewalls apply to the ports that are published from now on
     PATCHES: Final = 8  # standbys apply patches, and every leader counts them in an election
+    UNDO_MARKS: Final = 8  # a restore records whether it undoes another
+    TOKEN_SUBJECTS: Final = 8  # the audit log names an API token, and not only its ID

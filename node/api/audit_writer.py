@@ -20,7 +20,7 @@ from orca.clock_rng_ids import Clock, IdSource
 from orca.errors import NotAvailableError, OrcaError
 from orca.model.ids import RequestId
 from orca.model.roles_and_ca_states import Author
-from orca.model.units import Instant
+from orca.model.units import Instant, WallMs
 
 WINDOW_S: Final = 60.0
 KINDS_MAX: Final = 30
@@ -32,9 +32,13 @@ _log: Final = structlog.get_logger("orca.audit")
 
 
 class AuditedAction(msgspec.Struct, frozen=True, kw_only=True):
-    """An entry for the audit log. `result` is `ok` or an error code."""
+    """An entry for the audit log. `result` is `ok` or an error code.
+
+    `at_ms` is when it happened, which for merged rejections is up to a minute before they are recorded.
+    """
 
     author: Author
+    at_ms: WallMs
     action: str
     subject: str
     result: str = "ok"
@@ -64,6 +68,7 @@ class RejectionAggregator:
         self._windows: dict[_Kind, _Window] = {}
         self._others = 0
         self._others_since: Instant | None = None
+        self._last_other_at_ms = WallMs(0)
 
     def add(self, audited: AuditedAction, now: Instant) -> AuditedAction | None:
         """Return the entry to record now, or None if the rejection was aggregated."""
@@ -72,6 +77,7 @@ class RejectionAggregator:
         window = self._windows.get(kind)
         if window is None and len(self._windows) >= KINDS_MAX:
             self._others += audited.count
+            self._last_other_at_ms = audited.at_ms
             self._others_since = self._others_since if self._others_since is not None else now
             return None
         if window is None:
@@ -96,7 +102,13 @@ class RejectionAggregator:
             message = f"{self._others} more rejected requests of other kinds"
             found.append(
                 AuditedAction(
-                    author=nobody, action="various", subject="", result="various", message=message, count=self._others
+                    author=nobody,
+                    at_ms=self._last_other_at_ms,
+                    action="various",
+                    subject="",
+                    result="various",
+                    message=message,
+                    count=self._others,
                 )
             )
             self._others, self._others_since = 0, None
@@ -120,11 +132,12 @@ class AuditTrail:
 
     def record_action(self, caller: Caller, action: str, subject: str, error: OrcaError | None = None) -> None:
         """Record an action that produces no Raft command; `error` marks it as failed."""
-        self._put(_audited_action(caller, action, subject, error))
+        self._put(_audited_action(caller, self._clock.wall(), action, subject, error))
 
     def record_rejection(self, caller: Caller, action: str, subject: str, error: OrcaError) -> None:
         """Record a change that was rejected before it reached the Raft log."""
-        told = self._ledger.add(_audited_action(caller, action, subject, error), self._clock.now())
+        audited = _audited_action(caller, self._clock.wall(), action, subject, error)
+        told = self._ledger.add(audited, self._clock.now())
         if told is not None:
             self._put(told)
 
@@ -138,7 +151,7 @@ class AuditTrail:
             self._waiting.popleft()
         command = RecordAuditEvent(
             request_id=RequestId(self._ids.fresh()),
-            at_ms=self._clock.wall(),
+            at_ms=audited.at_ms,
             actor=audited.author.actor,
             origin=audited.author.origin,
             action=audited.action,
@@ -175,9 +188,10 @@ class AuditTrail:
             self._waiting.popleft()
 
 
-def _audited_action(caller: Caller, action: str, subject: str, error: OrcaError | None) -> AuditedAction:
+def _audited_action(caller: Caller, at_ms: WallMs, action: str, subject: str, error: OrcaError | None) -> AuditedAction:
     return AuditedAction(
         author=Author(actor=caller.actor[:TEXT_MAX], origin=caller.origin[:TEXT_MAX]),
+        at_ms=at_ms,
         action=action,
         subject=subject[:SUBJECT_MAX],
         result="ok" if error is None else error.code,

@@ -138,7 +138,7 @@ class Dispatcher:
             self._audit_rejection(rule, call.caller, call.subject, error)
             raise
         if route.permission.is_audited_here and not caller.is_relayed and not _is_error_response(reply):
-            self._trail.record_action(caller, route.permission.action, call.subject)
+            self._trail.record_action(caller, route.permission.action, call.subject, call.failure)
         if isinstance(reply, StreamResponse) and caller.is_revocable:
             return until_revoked(reply, call.standing, route.encode_error)
         return reply
@@ -167,11 +167,14 @@ class Dispatcher:
     def _audit_rejection(self, rule: Permission | None, caller: Caller, subject: str, error: OrcaError) -> None:
         """Audit a change that was rejected here; the state machine audits those that reach the log.
 
-        Rate-limited requests and temporary failures are not recorded.
+        Rate-limited requests are not recorded, nor is a temporary failure to propose a change. An action that this
+        node performs itself, such as a backup, has no other record, so each of its failures is.
         """
         if rule is None or not rule.action or caller.is_relayed or error.is_recorded:
             return
-        if error.is_definite and not isinstance(error, NotAvailableError | RateLimitedError | RemovedError):
+        if isinstance(error, RateLimitedError | RemovedError):
+            return
+        if rule.is_audited_here or (error.is_definite and not isinstance(error, NotAvailableError)):
             self._trail.record_rejection(caller, rule.action, subject, error)
 
 

@@ -105,9 +105,16 @@ class ConsentQuery(_Params, frozen=True):
 
 
 class SpecsQuery(ConsentQuery, frozen=True):
-    """Parameters of deploys and plans. `project` is only for a TOML or YAML body."""
+    """Parameters of deploys and plans.
+
+    A service file changes only `project`, which replaces the `name` of a Compose file. The edit of an exported
+    `service` is rejected unless that is still at `revision`.
+    """
 
     project: _Project | None = None
+    service: _Service | None = None
+    revision: Annotated[int, Meta(ge=1, le=2**53, description="The revision that was exported")] | None = None
+    prune: Annotated[bool, Meta(description="Remove the other services of the specs' projects")] = False
     keep_images: Annotated[bool, Meta(description="Keep the pinned image where its name is unchanged")] = False
     ticket: Annotated[int, Meta(ge=0, le=2**53, description="From `POST /v1/deploy-tickets`")] = 0
     plan: Annotated[str, Meta(max_length=64, description="Deploy only as the plan with this `digest` showed")] = ""
@@ -235,6 +242,9 @@ class AuditQuery(ReadQuery, frozen=True):
     ) = None
     subject: (
         Annotated[str, Meta(min_length=1, max_length=255, description="Only subjects that contain this text")] | None
+    ) = None
+    action: (
+        Annotated[str, Meta(min_length=1, max_length=255, description="Only actions or results with this text")] | None
     ) = None
 
 

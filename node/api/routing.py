@@ -50,6 +50,7 @@ CHANGE_ERRORS: Final[tuple[type[OrcaError], ...]] = (NotFoundError, ConflictErro
 """Errors of a write to an existing resource."""
 RUNTIME_ERRORS: Final = (RuntimeFailedError, RuntimeUnavailableError, InstanceNotFoundError, NotFoundError)
 """Errors of a request to a replica's runtime."""
+_TYPE_WORDS: Final = {"str": "text", "int": "a whole number", "float": "a number", "bool": "true or false"}
 _VARIABLE: Final = re.compile(r"\{(\w+)\}")
 
 
@@ -69,7 +70,8 @@ class Call[Q: msgspec.Struct, B]:
     """The argument of a handler: the caller and the validated request.
 
     `path` holds the template variables; `body` is decoded for JSON routes. `far` reaches other nodes and is None for a
-    request that was already forwarded. `subject` names the resource in the audit log.
+    request that was already forwarded. `subject` names the resource in the audit log. A handler sets `failure`
+    for that log if its response reports one with a status of success.
     """
 
     def __init__(  # noqa: PLR0913 - the fields of a request
@@ -92,6 +94,7 @@ class Call[Q: msgspec.Struct, B]:
         self.far = far
         self.standing = standing
         self.subject = subject
+        self.failure: OrcaError | None = None
         self.binder: RequestBinder | None = None
 
     async def with_bound_id[S: msgspec.Struct](self, values: S, content: bytes) -> S:
@@ -246,7 +249,7 @@ def decode_query[Q: msgspec.Struct](request: Request, kind: type[Q]) -> Q:
     try:
         return msgspec.convert(values, kind, strict=False)
     except msgspec.ValidationError as error:
-        raise InvalidRequestError(f"invalid query parameter: {_simplify_paths(str(error))}") from error
+        raise InvalidRequestError(f"invalid query parameter: {_in_plain_words(error)}") from error
 
 
 @cache
@@ -272,9 +275,7 @@ def _decode_json[B](content: bytes, kind: type[B]) -> B:
     try:
         return msgspec.json.decode(content, type=kind)
     except msgspec.ValidationError as error:
-        raise InvalidRequestError(
-            f"request body is not a valid {kind.__name__}: {_simplify_paths(str(error))}"
-        ) from error
+        raise InvalidRequestError(f"invalid request: {_in_plain_words(error)}") from error
     except RecursionError as error:
         raise InvalidRequestError("request body is nested too deeply") from error
     except UnicodeDecodeError as error:
@@ -300,6 +301,11 @@ def json_response(body: msgspec.Struct, status: int = 200) -> Response:
     )
 
 
-def _simplify_paths(message: str) -> str:
-    """Shorten the paths in a msgspec error: `$.replicas` becomes `replicas`."""
-    return message.replace("`$.", "`").replace(" - at `$`", "")
+def _in_plain_words(error: msgspec.ValidationError) -> str:
+    """Reword "Expected `str` - at `$.name`" as "`name`: expected text"."""
+    problem, _, path = str(error).partition(" - at `$")
+    for python_type, words in _TYPE_WORDS.items():
+        problem = problem.replace(f"`{python_type}`", words)
+    problem = problem[:1].lower() + problem[1:]
+    field = path.removeprefix(".").removesuffix("`")
+    return f"`{field}`: {problem}" if field else problem

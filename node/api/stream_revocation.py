@@ -7,7 +7,7 @@ import msgspec
 import trio
 
 from node.api.caller import RevocationWatcher
-from node.api.streaming_responses import SSE, error_line, sse_message
+from node.api.streaming_responses import NDJSON, SSE, error_line, sse_message
 from orca.errors import ErrorEnvelope, OrcaError, to_body
 from orca.http import StreamResponse
 
@@ -15,10 +15,15 @@ from orca.http import StreamResponse
 def until_revoked(
     reply: StreamResponse, standing: RevocationWatcher, encode_error: Callable[[OrcaError], bytes] | None
 ) -> StreamResponse:
-    """Wrap `reply` so that it ends with an error in its own format when `standing` returns."""
+    """Wrap `reply` so that it ends with an error when `standing` returns: in its own format, or by being cut off."""
     media = next((value for name, value in reply.headers if name == "content-type"), "")
-    tell = encode_error or (_error_event if media == SSE else error_line)
+    tell = encode_error or {SSE: _error_event, NDJSON: error_line}.get(media, _cut_off)
     return msgspec.structs.replace(reply, content=_watched(reply.content, standing, tell))
+
+
+def _cut_off(error: OrcaError) -> bytes:
+    """In a download, an error line would pass for the end of the file."""
+    raise error
 
 
 def _error_event(error: OrcaError) -> bytes:

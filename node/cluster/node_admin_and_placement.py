@@ -3,13 +3,19 @@
 Reads use this node's desired and observed state, as the planner would if it ran here.
 """
 
+from collections.abc import Callable
 from typing import Final, Protocol
+
+import trio
+from msgspec.structs import replace
 
 from consensus.scheduler.autoscaling import explain_scaling
 from consensus.scheduler.context import SchedulingContext
 from consensus.scheduler.failover.switchover import switchovers_left
+from consensus.scheduler.forecast import Forecast
 from consensus.scheduler.moves.rebalance import find_transfers
 from consensus.scheduler.moves.volume_drain import volumes_left
+from consensus.scheduler.observed_state import ObservedState
 from consensus.scheduler.placement.capacity import NodeTable
 from consensus.scheduler.placement_explanation import explain_allocations, node_verdicts, remaining_on_node
 from consensus.scheduler.planner import placement_blocker
@@ -17,6 +23,8 @@ from consensus.state.cluster import ClusterState
 from consensus.state.commands import ChangeSettings, Command, CordonNode, DrainNode, LabelNode, UndrainNode
 from consensus.state.records import NodeRecord
 from consensus.state.volume_queries import describe_losses, describe_volumes_on
+from node.cluster.drain_plan import drain_plan
+from node.core.plan_digests import check_plan
 from node.core.proposer import Proposer
 from node.core.service_lookup import require_service
 from node.core.state_freshness import StateReader
@@ -32,6 +40,7 @@ from orca.model.placement_and_drain_view import (
     UndrainRequest,
     WhyReply,
 )
+from orca.model.project_view import ActionPlan
 from orca.model.rebalance_view import MoveView, RebalanceReply, RebalanceRequest
 from orca.model.roles_and_ca_states import Author
 from orca.model.units import WallMs
@@ -60,7 +69,10 @@ class Scheduling(Protocol):
 class NodeAdmin:
     """Labels, cordons and drains nodes, and explains scheduler decisions."""
 
-    def __init__(self, replica: Scheduling, proposer: Proposer, reader: StateReader) -> None:
+    def __init__(
+        self, replica: Scheduling, proposer: Proposer, reader: StateReader, observed: Callable[[], ObservedState]
+    ) -> None:
+        self._observed = observed
         self._replica = replica
         self._proposer = proposer
         self._reader = reader
@@ -160,18 +172,30 @@ class NodeAdmin:
 
     async def drain(self, name: str, request: DrainRequest, *, by: Author) -> NodeCareReply:
         """Cordon a node and move its replicas to other nodes."""
+        command = self._drain_command(name, request, by)
+        # A repeated request has itself changed the plan.
+        if request.plan and request.request_id not in self._replica.state.requests:
+            check_plan("drain", request.plan, (await self.plan_drain(name, request, by=by)).digest)
+        return await self._change(command, name)
+
+    async def plan_drain(self, name: str, request: DrainRequest, *, by: Author) -> ActionPlan:
+        """Return what `drain` would do."""
+        command = replace(self._drain_command(name, request, by), reason="")
+        forecast = Forecast(self._replica.state, self._observed(), command.at_ms)
+        return await trio.to_thread.run_sync(drain_plan, forecast, command)
+
+    def _drain_command(self, name: str, request: DrainRequest, by: Author) -> DrainNode:
         stamp = self._proposer.stamp(by, request.request_id)
         deadline_s, now_ms = request.deadline_s, stamp["at_ms"]
         if deadline_s is not None and not 0 <= deadline_s <= DEADLINE_S_MAX:
             raise InvalidRequestError(f"invalid deadline {deadline_s:g} s: must be between 0 and {DEADLINE_S_MAX:g} s")
-        command = DrainNode(
+        return DrainNode(
             **stamp,
             node=find_node(self._replica.state, name).id,
             reason=request.reason,
             deadline_at_ms=None if deadline_s is None else WallMs(now_ms + round(deadline_s * 1000)),
             with_volumes=request.with_volumes is True,
         )
-        return await self._change(command, name)
 
     async def undrain(self, name: str, request: UndrainRequest, *, by: Author) -> NodeCareReply:
         """Make a cordoned or drained node schedulable again."""

@@ -136,8 +136,8 @@ class ClusterServices:
         self.secrets = self._build_secrets(local)
         self.tokens = ApiTokens(self.proposer)
         self._sso = SingleSignOn(self.proposer, self.reader, local.data_keys, self.secrets.values.of_own)
-        self.audit = AuditLog(self.replica)
-        self.admin = NodeAdmin(self.replica, self.proposer, self.reader)
+        self.audit = AuditLog(self.replica, lambda: context.observed.nodes.values())
+        self.admin = NodeAdmin(self.replica, self.proposer, self.reader, context.observed.view)
         self._subscribe()
 
     def _subscribe(self) -> None:

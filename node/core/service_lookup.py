@@ -1,6 +1,6 @@
 """Look up a service, and the specs and blobs of the revisions that the cluster retains. No I/O."""
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from consensus.state.cluster import ClusterState, ServiceRecord
 from orca.errors import (
@@ -28,6 +28,12 @@ def require_service(state: ClusterState, service: ServiceId) -> ServiceRecord:
         known = ", ".join(map(display_name, neighbors[:10])) or "none"
         raise NotFoundError(f"service {display_name(service)} not found; available: {known}")
     return record
+
+
+def service_marks(state: ClusterState, services: Iterable[ServiceId]) -> dict[ServiceId, str]:
+    """Return a text for each of `services` that exists, which differs once someone has changed or replaced it."""
+    records = (state.services[service] for service in services if service in state.services)
+    return {record.id: f"{record.created_at_ms} {record.current.revision} {record.is_stopped}" for record in records}
 
 
 def referenced_blobs(state: ClusterState) -> frozenset[BlobDigest]:

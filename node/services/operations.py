@@ -14,6 +14,7 @@ from consensus.state.commands import (
     RemoveService,
     RestartService,
     ResumeService,
+    RollbackService,
     ScaleService,
     StartService,
     StopService,
@@ -31,14 +32,13 @@ from node.core.service_lookup import require_service
 from node.core.state_freshness import StateReader
 from node.services import request_to_command
 from node.services.deploy_warnings import (
-    left_behind_warnings,
     removal_warnings,
 )
 from node.services.deploys.executor import Deploys
 from node.services.deploys.planner import CheckPorts
 from node.services.deploys.reach import Reach
-from node.services.projects.rollback_plan import rollback_plan
-from node.services.restores.undone_warnings import undone_by_rollback
+from node.services.projects.rollback_plan import rollback_plan, service_rollback_plan
+from node.services.removal_plan import removal_plan
 from orca.errors import (
     InvalidRequestError,
 )
@@ -54,6 +54,7 @@ from orca.model.ids import (
     ProjectName,
     RequestId,
     ServiceId,
+    split_service_id,
 )
 from orca.model.project_view import ActionPlan, ProjectRollbackRequest
 from orca.model.removal import RemovalRequest
@@ -161,8 +162,25 @@ class ServiceOperations:
         """Undo `begin_maintenance`."""
         return await self._simple(EndMaintenance, service, request, by)
 
+    async def plan_rollback(self, service: ServiceId, request: RollbackRequest, *, by: Author) -> ActionPlan:
+        """Return what `rollback` would do."""
+        await self._reader.catch_up()  # then this node knows every revision
+        command = await self._checked_rollback(service, request, by)
+        return service_rollback_plan(self._replica.state, command)
+
     async def rollback(self, service: ServiceId, request: RollbackRequest, *, by: Author) -> ChangeReply:
         """Roll back to an earlier revision."""
+        await self._reader.catch_up()
+        # A repeated request would otherwise be compared with the plan that undoes its own rollback.
+        if earlier := self.earlier_reply(request.request_id, split_service_id(service)[0]):
+            return earlier
+
+        command = await self._checked_rollback(service, request, by)
+        plan = service_rollback_plan(self._replica.state, command)
+        check_plan("rollback", request.plan, plan.digest)
+        return _with_warnings(await self._change(command), plan.text.warnings)
+
+    async def _checked_rollback(self, service: ServiceId, request: RollbackRequest, by: Author) -> RollbackService:
         record = require_service(self._replica.state, service)
         request_id = self._proposer.request_id(request.request_id)
         command = request_to_command.rollback_command(record, request, request_id, by, self._proposer.clock.wall())
@@ -172,11 +190,7 @@ class ServiceOperations:
             check(state, [target.spec], limited_projects(state, by.actor, [target.spec]))
             await self.check_ports([target.spec])
         request_to_command.check_rollback(self._replica.state, record, command.to)
-        left_behind = left_behind_warnings(self._replica.state, record, command.to)
-        undone = undone_by_rollback(self._replica.state, [target])
-        reply = _with_warnings(await self._change(command), (*undone, *left_behind))
-        outdated = request_to_command.outdated_secret_warnings(self._replica.state, service)
-        return _with_warnings(reply, (*request_to_command.rollback_warnings(record, command.to), *outdated))
+        return command
 
     async def plan_project_rollback(self, project: ProjectName, *, by: Author) -> ActionPlan:
         """Return what `rollback_project` would do."""
@@ -233,24 +247,44 @@ class ServiceOperations:
         """Remove the service and stop its replicas."""
         return await self._simple(RemoveService, service, request, by)
 
+    async def plan_removal(
+        self, request: RemovalRequest, *, by: Author, visible: Collection[ProjectName] = ()
+    ) -> ActionPlan:
+        """Return what `remove_together` would do."""
+        command = self._removal_command(request, by)
+        await self._reader.catch_up()
+        return removal_plan(self._replica.state, request, command, visible)
+
     async def remove_together(
         self, request: RemovalRequest, *, by: Author, visible: Collection[ProjectName] = ()
     ) -> ChangeReply:
         """Remove several services or a project atomically. Warnings name only `visible` projects, if any are given."""
+        command = self._removal_command(request, by)
+        if request.plan:
+            await self._reader.catch_up()
+            if request.request_id not in self._replica.state.requests:  # a repeated request has changed the plan
+                plan = removal_plan(self._replica.state, request, command, visible)
+                check_plan("removal", request.plan, plan.digest)
+
+        warnings = tuple(removal_warnings(self._replica.state, request, visible))
+        return _with_warnings(await self._change(command), warnings)
+
+    def _removal_command(self, request: RemovalRequest, by: Author) -> RemoveServices:
         if bool(request.services) == (request.project is not None):
             raise InvalidRequestError("name either services or a project to remove")
         if request.plain_volumes and request.project is None:
             raise InvalidRequestError("plain_volumes needs a project")
+        if request.deletes_preview and (request.project is None or request.plain_volumes):
+            raise InvalidRequestError("deletes_preview needs a project, and does not work with plain_volumes")
 
-        warnings = tuple(removal_warnings(self._replica.state, request, visible))
-        command = RemoveServices(
+        return RemoveServices(
             **self._proposer.stamp(by, request.request_id),
             services=request.services,
             project=request.project,
             lock=request.lock,
             plain_volumes=request.plain_volumes,
+            deletes_preview=request.deletes_preview,
         )
-        return _with_warnings(await self._change(command), warnings)
 
     async def _simple(
         self, kind: Callable[..., _Simple], service: ServiceId, request: ChangeRequest, by: Author

@@ -20,7 +20,9 @@ from node.services.deploys.executor import Deploys
 from node.services.deploys.planner import CheckPorts, DeployPlanner
 from node.services.deploys.reach import Reach
 from node.services.deploys.uploads import Uploads
+from node.services.endpoints.deploy_request import DeployRequestReader
 from node.services.endpoints.deploys import DeployEndpoints
+from node.services.endpoints.drain_plan import DrainPlanEndpoints
 from node.services.endpoints.followed_images import FollowedImageEndpoints
 from node.services.endpoints.git_receive_pack import GitPushEndpoints
 from node.services.endpoints.locks import LockEndpoints
@@ -216,10 +218,13 @@ class Services:
         proposer, reader, membership = cluster.proposer, cluster.reader, cluster.membership
         webhooks, repository_reader = WebhookService(proposer, reader), self._restores.sources.repository.reader
         services = ServiceEndpoints(self.queries, self.operations, membership, self._context.alerts)
+        secrets = cluster.secrets.control
+        sources = SourceEndpoints(cluster.secrets.variables, secrets, self._storage, reader)
+        requests = DeployRequestReader(self.queries.project_specs, sources.variables_of)
         deploys = DeployEndpoints(
-            self._deploys, self._uploads, self._registries, repository_reader, cluster.secrets.control
+            self._deploys, self._uploads, self._registries, repository_reader, secrets, requests, self.queries
         )
-        cloner = ProjectCloner(proposer, cluster.secrets.credentials, cluster.secrets.control.value)
+        cloner = ProjectCloner(proposer, cluster.secrets.credentials, secrets.value)
         checker = TagChecker(proposer, self._images, lambda: observed.nodes)
         follower = Follower(
             proposer,
@@ -239,10 +244,11 @@ class Services:
                 WatchEndpoints(self.queries, observed, membership, self._context.alerts),
                 ReadinessEndpoints(self.queries, observed, membership, reader, self._apply_routes),
                 NodeLossEndpoints(self._losses.predict),
+                DrainPlanEndpoints(cluster.admin, self.queries, self._losses.predict),
                 RestoreEndpoints(self._restores, repository_reader),
                 UpdateProgressEndpoints(lambda: proposer.state),
                 FollowedImageEndpoints(follower, proposer, reader),
-                SourceEndpoints(cluster.secrets.variables, cluster.secrets.control, self._storage, reader),
+                sources,
                 LockEndpoints(self._locks),
                 QuotaEndpoints(Quotas(proposer, reader)),
                 GitPushEndpoints(self._pushes),

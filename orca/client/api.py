@@ -225,6 +225,11 @@ class NodeClient(NodeReads, CallGroup):
         request = RollbackRequest(revision=revision)
         return await self._write("POST", service_path(service, "/rollback"), ChangeReply, request)
 
+    async def plan_rollback(self, service: ServiceId, revision: SpecRevision | None = None) -> ActionPlan:
+        """Return what `rollback` would do."""
+        query = "" if revision is None else f"?revision={revision}"
+        return await self._call("GET", service_path(service, f"/rollback/plan{query}"), ActionPlan)
+
     async def rollback_project(self, project: ProjectName) -> ChangeReply:
         """Undo the last deploy of `project`, for all of its services or none."""
         return await self._write(
@@ -349,6 +354,11 @@ class NodeClient(NodeReads, CallGroup):
     ) -> NodeCareReply:
         """Apply `verb` (`label`, `cordon`, `drain`, `undrain`) to a node. A missing `request_id` is filled in."""
         return await self._write("POST", f"/v1/nodes/{quote(node, safe='')}/{verb}", NodeCareReply, request)
+
+    async def plan_drain(self, node: str, *, with_volumes: bool = False) -> ActionPlan:
+        """Return what a drain of `node` would do."""
+        path = f"/v1/nodes/{quote(node, safe='')}/drain/plan?with_volumes={with_volumes:d}"
+        return await self._call("GET", path, ActionPlan)
 
     async def leave(self, *, force: bool) -> LeaveReply:
         """Make the connected node leave its cluster. Waits until it has been replaced as a voter."""

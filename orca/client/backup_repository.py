@@ -16,6 +16,7 @@ from orca.model.backup_repository import (
     VerifyReply,
     VerifyRequest,
     VolumeRestoreRequest,
+    WorkReply,
 )
 
 WORK_TIMEOUT_S: Final = 7 * 86_400.0
@@ -32,6 +33,10 @@ class RepositoryCalls:
     async def show(self) -> RepositoryReply:
         """Return the settings and latest results."""
         return await self._call("GET", "", RepositoryReply)
+
+    async def progress(self) -> WorkReply:
+        """Return how far the running backup or verification is."""
+        return await self._call("GET", "/progress", WorkReply)
 
     async def configure(self, request: RepositoryRequest) -> RepositoryReply:
         """Set the repository or change its settings."""

@@ -1,12 +1,15 @@
 """`orca rollback`: restore an earlier revision of a service, or undo a project's last deploy."""
 
+from collections.abc import Sequence
+
 from orca.client import NodeClient
 from orca.commands.change_outcome import ChangeOutcome, finish
 from orca.commands.name_resolution import named_project, resolve_service
 from orca.commands.progress import Report, SpecWarning
 from orca.commands.rollout_tracker import goals_of
 from orca.errors import InvalidRequestError
-from orca.model.ids import SpecRevision
+from orca.model.core_api_view import ServiceView
+from orca.model.ids import ProjectName, SpecRevision
 from orca.model.project_view import ActionPlan
 
 
@@ -25,15 +28,11 @@ async def rollback_service(
     Raises NotFoundError, AmbiguousNameError or API errors, such as for a revision that is no longer kept.
     """
     services = (await client.services()).services
-    project = named_project(name, services)
+    project = _project_to_roll_back(name, services, revision)
     if project is None:
         reply = await client.rollback(resolve_service(name, services).id, revision)
-    elif revision is None:
-        reply = await client.rollback_project(project)
     else:
-        raise InvalidRequestError(
-            f"--to needs a service, but {project} is a project", hint="omit --to to undo the project's last deploy"
-        )
+        reply = await client.rollback_project(project)
     for warning in reply.warnings:
         report(SpecWarning(text=warning))
     return await finish(
@@ -41,12 +40,22 @@ async def rollback_service(
     )
 
 
-async def plan_rollback(client: NodeClient, name: str, revision: int | None) -> ActionPlan:
-    """Return what undoing the last deploy of the project `name` would do. Raises OrcaError."""
-    project = named_project(name, (await client.services()).services)
-    if project is None or revision is not None:
-        raise InvalidRequestError(
-            "--dry-run needs a project, and does not work with --to",
-            hint="write PROJECT/; for a service, `orca history SERVICE` shows what each revision changed",
-        )
+async def plan_rollback(client: NodeClient, name: str, revision: SpecRevision | None) -> ActionPlan:
+    """Return what `rollback_service` would do. Raises OrcaError."""
+    services = (await client.services()).services
+    project = _project_to_roll_back(name, services, revision)
+    if project is None:
+        return await client.plan_rollback(resolve_service(name, services).id, revision)
     return await client.plan_project_rollback(project)
+
+
+def _project_to_roll_back(
+    name: str, services: Sequence[ServiceView], revision: SpecRevision | None
+) -> ProjectName | None:
+    """Return the project that `name` stands for; None for a service."""
+    project = named_project(name, services)
+    if project is not None and revision is not None:
+        raise InvalidRequestError(
+            f"--to needs a service, but {project} is a project", hint="omit --to to undo the project's last deploy"
+        )
+    return project

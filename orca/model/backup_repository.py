@@ -170,6 +170,23 @@ class RepositoryView(msgspec.Struct, frozen=True, kw_only=True):
     """The application's data that the latest backup of each volume does not hold."""
 
 
+class WorkView(msgspec.Struct, frozen=True, kw_only=True):
+    """A running `backup` or `verification`. A backup is at `subject`, which is number `part` of its `parts`."""
+
+    activity: str
+    began_at_ms: WallMs
+    subject: str = ""
+    part: int = 0
+    parts: int = 0
+    read_bytes: int = 0
+
+
+class WorkReply(msgspec.Struct, frozen=True, kw_only=True):
+    """What the node that runs the backups is doing, if anything."""
+
+    work: WorkView | None
+
+
 class RepositoryReply(msgspec.Struct, frozen=True, kw_only=True):
     """The repository, if there is one, and the backup that the request made."""
 

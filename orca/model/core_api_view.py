@@ -330,10 +330,11 @@ class ScaleRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
     request_id: RequestId | None = None
 
 
-class RollbackRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Rolls back to `revision`, by default the previous one."""
+class RollbackRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
+    """Rolls back to `revision`, by default the previous one. `plan` is the digest of a confirmed plan, if any."""
 
     revision: SpecRevision | None = None
+    plan: str = ""
     request_id: RequestId | None = None
 
 

@@ -20,6 +20,7 @@ class FileQuery(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
         msgspec.Meta(pattern=r"^/[^\x00]*$", max_length=4096, description="Absolute path in that service or volume"),
     ]
     slot: Annotated[int, msgspec.Meta(ge=0, le=10**6, description="The replica, counted from 0")] = 0
+    is_volume: Annotated[bool, msgspec.Meta(description="`name` is a volume, even if a service has that name")] = False
 
 
 class VersionQuery(FileQuery, frozen=True, kw_only=True):
@@ -29,6 +30,12 @@ class VersionQuery(FileQuery, frozen=True, kw_only=True):
         str,
         msgspec.Meta(pattern=r"^(snapshot(-\d{1,18}){2,3}|part-\w{1,64})$", description="The `id` of a version"),
     ]
+
+
+class DownloadQuery(VersionQuery, frozen=True, kw_only=True):
+    """A path to download."""
+
+    raw: Annotated[bool, msgspec.Meta(description="Send the content of a regular file instead of an archive")] = False
 
 
 class FileEntry(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):

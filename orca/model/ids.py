@@ -61,6 +61,13 @@ DEFAULT_PROJECT = ProjectName("default")
 PROJECT_NAME = re.compile(r"[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?")
 
 
+def project_name_problem(name: str) -> str:
+    """Return why no project can have `name`; empty if one can."""
+    if PROJECT_NAME.fullmatch(name):
+        return ""
+    return f"invalid project {name[:80]!r}: must be at most 63 lowercase letters, digits and inner hyphens"
+
+
 def service_id(project: ProjectName, name: ServiceName) -> ServiceId:
     """Return the ID of service `name` in `project`."""
     return ServiceId(f"{project}/{name}")

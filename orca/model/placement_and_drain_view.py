@@ -103,11 +103,15 @@ class CordonRequest(_Request, frozen=True):
 
 
 class DrainRequest(_Request, frozen=True):
-    """Moves all replicas off the node, and optionally its volumes. Replicas left after `deadline_s` are stopped."""
+    """Moves all replicas off the node, and optionally its volumes. Replicas left after `deadline_s` are stopped.
+
+    `plan` is the digest of the plan that was confirmed, if any.
+    """
 
     reason: str = ""
     deadline_s: float | None = None
     with_volumes: bool | msgspec.UnsetType = msgspec.UNSET
+    plan: str | msgspec.UnsetType = msgspec.UNSET
 
 
 class UndrainRequest(_Request, frozen=True):

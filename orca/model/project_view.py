@@ -99,7 +99,7 @@ class ProjectReply(_View, frozen=True, kw_only=True):
 
 
 class ActionPlan(_View, frozen=True, kw_only=True):
-    """What an action on a project would do. Send `digest` as the action's `plan` to get exactly that, or a conflict.
+    """What an action would do. Send `digest` as the action's `plan` to get exactly that, or a conflict.
 
     `deploy` has the details of a new preview.
     """

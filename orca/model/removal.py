@@ -9,7 +9,9 @@ class RemovalRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_f
     """Removes `services`, or every service of `project`: all of them or none. Volumes and secrets are kept.
 
     A locked project is removed only with the ID of its deploy `lock`. With `plain_volumes`, the project's failover,
-    history and replication end too, and its data returns to ordinary volumes and directories.
+    history and replication end too, and its data returns to ordinary volumes and directories. With
+    `deletes_preview`, the project must be a preview, and is deleted with its volumes and secrets, as when it expires.
+    `plan` is the digest of the plan that was confirmed, if any.
     """
 
     services: tuple[ServiceId, ...] = ()
@@ -17,3 +19,5 @@ class RemovalRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_f
     lock: str = ""
     request_id: RequestId | None = None
     plain_volumes: bool = False
+    deletes_preview: bool = False
+    plan: str = ""

@@ -141,6 +141,7 @@ class RestoreStatus(msgspec.Struct, frozen=True, kw_only=True):
     """A project's latest restore. `services` are those that it starts if it succeeds.
 
     If it `is_stuck`, it has failed and cannot put the earlier data back either. It goes on trying.
+    It may be the undoing of another, or an update. Unless it `can_undo`, an undo would take back an earlier one.
     """
 
     id: str
@@ -151,6 +152,9 @@ class RestoreStatus(msgspec.Struct, frozen=True, kw_only=True):
     services: tuple[ServiceId, ...] = ()
     failure: str = ""
     is_stuck: bool = False
+    is_undo: bool = False
+    is_update: bool = False
+    can_undo: bool = False
     text: str = ""
 
 

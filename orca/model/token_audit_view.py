@@ -10,7 +10,7 @@ from orca.model.ids import LogIndex, ProjectName, RequestId, TokenId
 from orca.model.roles_and_ca_states import ApiRole
 from orca.model.units import WallMs
 
-_Project = Annotated[ProjectName, Meta(min_length=1, max_length=128)]
+_Project = Annotated[ProjectName, Meta(max_length=128)]
 
 
 class ApiTokenView(msgspec.Struct, frozen=True, kw_only=True):
@@ -53,7 +53,8 @@ class CreateApiTokenRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_un
 class AuditView(msgspec.Struct, frozen=True, kw_only=True):
     """An audit record: actor, origin, action and result.
 
-    `result` is `ok` or an error code. `count` is the number of identical records merged into this one.
+    `result` is `ok` or an error code. `count` is the number of identical records merged into this one, which has
+    the time of the last. `actor_name` and `subject_name` are for display: they have names in place of IDs.
     """
 
     index: LogIndex
@@ -65,6 +66,8 @@ class AuditView(msgspec.Struct, frozen=True, kw_only=True):
     result: str
     message: str = ""
     count: int = 1
+    actor_name: str = ""
+    subject_name: str = ""
 
 
 class AuditReply(msgspec.Struct, frozen=True, kw_only=True):

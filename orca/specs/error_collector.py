@@ -1,6 +1,6 @@
 """Collect a file's problems so that they can be reported together."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Final
 
 import msgspec
@@ -38,10 +38,14 @@ def shown(value: object) -> str:
 
 
 class Findings:
-    """Errors and ignored settings of one file, in the order found. `budget` is that of the whole load."""
+    """Errors and ignored settings of one file, in the order found. `budget` is that of the whole load.
 
-    def __init__(self, file: str, budget: Budget | None = None) -> None:
+    A file that comes without its `.env` `requires_variables`: an empty string would replace each of its passwords.
+    """
+
+    def __init__(self, file: str, budget: Budget | None = None, *, requires_variables: bool = False) -> None:
         self.file = file
+        self._requires_variables = requires_variables
         self.budget = budget or Budget()
         self.problems: list[Problem] = []
         self.ignored: list[Problem] = []
@@ -78,6 +82,20 @@ class Findings:
         if len(self.ignored) < PROBLEMS_MAX and found not in self._seen:
             self._seen.add(found)
             self.ignored.append(found)
+
+    def note_unset(self, line: int, name: str, *, file: str = "") -> None:
+        """Record that the file uses a variable that has no value."""
+        if self._requires_variables:
+            allowed = f"its value, ${{secrets.NAME}}, or ${{{name}:-}} for an empty string"
+            self.refuse(line, "", f"variable {shown(name)} is not set", allowed, file=file)
+        else:
+            self.ignore(line, "", f"variable {shown(name)} is not set; using an empty string", file=file)
+
+
+def warning_texts(ignored: Sequence[Problem]) -> tuple[str, ...]:
+    """Return the warnings as text. The one about `container_name`, which most services have, is given once."""
+    repeated = set([one for one in ignored if one.key.endswith(".container_name")][1:])
+    return tuple(str(one) for one in ignored if one not in repeated)
 
 
 def is_over_budget(error: InvalidSpecError) -> bool:

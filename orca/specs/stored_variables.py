@@ -28,7 +28,7 @@ from orca.model.sources.variables import (
     literal,
 )
 from orca.specs.budget import Budget
-from orca.specs.env_file import Assignment, EnvTextError, read_assignments
+from orca.specs.env_file import Assignment, EnvTextError, evaluate, read_assignments
 
 _DIGEST_LENGTH: Final = 16
 _REFERENCE: Final = re.compile(r"\$\{?(\w+)")
@@ -241,6 +241,23 @@ class VariableSources:
         """Return the values from the shell that the files have used."""
         names = self.asked.intersection(self.shell) - self.project_values().keys()
         return {name: self.shell[name] for name in sorted(names)}
+
+
+def remembered_values(stored: ProjectVariables) -> dict[str, str]:
+    """Return the variables of a deploy that has neither an env file nor a shell."""
+    sources = VariableSources(stored=stored, variable_files=stored.variable_files)
+    budget = Budget()
+    files = [sources.read(key, None, budget) for key in stored.variable_files]
+    known = sources.overriding({})
+
+    found: dict[str, str] = {}
+    for assignments in files:
+        try:
+            values = evaluate(assignments, known, found, budget)
+        except EnvTextError:  # a line needs a variable that is not stored, so these count as unset
+            continue
+        found |= {name: value for name, value in values.items() if value is not None}
+    return found | known
 
 
 def looks_secret(name: str, value: str) -> bool:

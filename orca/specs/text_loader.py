@@ -119,7 +119,7 @@ def read_sources(sources: Sequence[tuple[str, bytes | str]], context: Context, n
     texts = [(name, decode_spec(content, name, findings)) for name, content in sources]
     reading = FileReading(
         findings=findings,
-        kind=_kind_of(texts[0][1] or "", texts[0][0]),
+        kind=kind_of(texts[0][1] or "", texts[0][0]),
         files=context.files,
         directory=context.directory or "",
     )
@@ -219,7 +219,7 @@ class _FaultReporter:
             origin.refuse(fault.message, fault.allowed)
 
 
-def _kind_of(text: str, filename: str) -> str:
+def kind_of(text: str, filename: str = "") -> str:
     """Return `toml` or `compose`, based on the extension or else the first significant line."""
     extension = posixpath.splitext(filename.lower())[1]
     if extension == ".toml":

@@ -80,7 +80,7 @@ def interpolate(node: Node, findings: Findings, interpolator: Interpolator) -> N
     except InterpolationError as problem:
         findings.refuse(node.line, "", str(problem), file=node.file)  # ends the load if the budget is spent
     for name in interpolator.unset:
-        findings.ignore(node.line, "", f"variable {shown(name)} is not set; using an empty string", file=node.file)
+        findings.note_unset(node.line, name, file=node.file)
     interpolator.unset.clear()
     return replace(node, value=value, is_plain=False)
 

@@ -12,7 +12,7 @@ class RestoreProject(Change, frozen=True, kw_only=True, tag="restore_project"):
     """Stop the project, replace its volumes with `sources`, and start it with `goals`. Its request ID names it.
 
     It is rejected unless the project is still at `release`. `only_volume` is set if the user asked for that one alone.
-    `is_undo` is only for the audit log.
+    `is_undo` only says how to describe it.
     """
 
     project: ProjectName

@@ -140,13 +140,17 @@ class RemoveServices(Change, frozen=True, kw_only=True, tag="remove_services"):
     """Remove `services`, and every service and run of `project`, atomically.
 
     Like a deploy that prunes, the removal of a project needs the ID of its deploy `lock`. With `plain_volumes`, its
-    volumes then leave the pool, and its replicated databases keep only their primaries' data.
+    volumes then leave the pool, and its replicated databases keep only their primaries' data. With
+    `deletes_preview`, the project is a preview, which expires at once.
     """
+
+    fields_since: ClassVar[dict[str, int]] = {"deletes_preview": 8}
 
     services: tuple[ServiceId, ...] = ()
     project: ProjectName | None = None
     lock: str = ""
     plain_volumes: bool = False
+    deletes_preview: bool = False
 
 
 class RolloutUpdate(CommandPart, frozen=True, kw_only=True):

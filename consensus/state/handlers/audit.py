@@ -14,6 +14,8 @@ from consensus.state.commands import (
     AcquireLock,
     AdmitNode,
     Change,
+    Command,
+    CreateApiToken,
     DeleteSecrets,
     MoveSecret,
     PutCustomRules,
@@ -23,6 +25,7 @@ from consensus.state.commands import (
     ReencryptSecrets,
     RemoveCustomRules,
     ResolveAlerts,
+    RevokeApiToken,
     SilenceAlerts,
 )
 from consensus.state.commands.failover import SwitchProject
@@ -82,13 +85,28 @@ def apply_audit_event(command: RecordAuditEvent) -> HandlerResult:
     return NOTHING
 
 
-def record_audit(state: ClusterState, index: LogIndex, command: Change | AdmitNode, outcome: Outcome) -> None:
-    """Add `command` and its outcome to the audit log."""
+def token_label(state: ClusterState, command: Command) -> str:
+    """Return the name of the API token that `command` creates or revokes, if any. Call it before that is applied."""
+    if state.schema < SchemaGate.TOKEN_SUBJECTS:
+        return ""
+    if isinstance(command, CreateApiToken):
+        return command.name
+    if isinstance(command, RevokeApiToken) and (token := state.api_tokens.get(command.token)) is not None:
+        return f"of {token.user}" if token.user else token.name
+    return ""
+
+
+def record_audit(
+    state: ClusterState, index: LogIndex, command: Change | AdmitNode, outcome: Outcome, token: str = ""
+) -> None:
+    """Add `command` and its outcome to the audit log. `token` is its `token_label`."""
     if isinstance(command, RecordAuditEvent) and not outcome.error:
         _record_audit_event(state, index, command)
         return
 
     subject = subject_of(command)
+    if token and isinstance(command, CreateApiToken | RevokeApiToken):
+        subject = f"token {token} ({command.token})"
     if isinstance(command, SwitchProject) and state.schema >= SchemaGate.SWITCHOVER_SUBJECTS:
         node = state.nodes.get(command.node)
         subject = f"project {command.project} to {command.node if node is None else node.name}"
@@ -138,6 +156,8 @@ def subject_of(command: Change | AdmitNode) -> str:  # noqa: C901, PLR0911 - one
             return _listed([public_id(one) for one in named])
         case RemoveServices() if command.services:
             return _listed([display_name(one) for one in command.services])
+        case RemoveServices() if command.deletes_preview:
+            return f"preview {command.project}, with its data"
         case MoveSecret():
             return command.entry.secret
         case AcquireLock():

@@ -3,6 +3,7 @@
 A preview begins in a project that has neither services nor volumes, and `preview_specs` lets it mount only volumes of
 its own. So all of those are its to delete. It expires in two steps: its services are removed, and once their replicas
 have stopped, its volumes. Its record and its secrets go with the last of them, also if a user removes them first.
+A user who deletes a preview takes the first step early.
 """
 
 from contextlib import suppress
@@ -43,9 +44,7 @@ def expire_preview(state: ClusterState, at: StateRevision, command: ExpirePrevie
         removal = RemoveServices(request_id=_REQUEST, at_ms=at_ms, actor=EXPIRY_ACTOR, project=project)
         result = apply_service(state, at, removal)
         record_audit(state, LogIndex(at), removal, Outcome(revision=at))
-        state.project_copies[project] = replace(preview, is_expired=True)
-        _remember_expiry(state, project, at_ms)
-        state.restores.pop(project, None)
+        _mark_expired(state, project, at_ms)
     if not has_replicas(state, project):
         for volume in sorted({*preview.volumes, *volumes_in(state, project)}):
             _remove_volume(state, at, command, volume)
@@ -53,6 +52,12 @@ def expire_preview(state: ClusterState, at: StateRevision, command: ExpirePrevie
             _forget(state, at, project, at_ms)
     touch_plans(state, at)
     return result
+
+
+def _mark_expired(state: ClusterState, project: ProjectName, at_ms: WallMs) -> None:
+    state.project_copies[project] = replace(state.project_copies[project], is_expired=True)
+    _remember_expiry(state, project, at_ms)
+    state.restores.pop(project, None)
 
 
 def _remember_expiry(state: ClusterState, project: ProjectName, at_ms: WallMs) -> None:
@@ -88,7 +93,11 @@ def _remove_volume(state: ClusterState, at: StateRevision, command: ExpirePrevie
 
 
 def settle_previews(state: ClusterState, at: StateRevision, command: Command) -> None:
-    """Record that a preview has got its data, or that a user has removed all of it."""
+    """Record that a preview has got its data, or that a user has deleted it or removed all of it."""
+    if isinstance(command, RemoveServices) and command.deletes_preview and command.project is not None:
+        # The leader takes the second step. It is due whatever that node's clock says.
+        state.project_copies[command.project] = replace(state.project_copies[command.project], expires_at_ms=WallMs(0))
+        _mark_expired(state, command.project, command.at_ms)
     if isinstance(command, PutServices | ReportRestore):
         for project, preview in list(state.project_copies.items()):
             restore = state.restores.get(project)

@@ -8,7 +8,7 @@ from consensus.state.handlers.results_and_validation import CommandRejected
 from consensus.state.preview_names import SEPARATOR, named_source, owner_of, preview_name_problem
 from consensus.state.schema_gates import SchemaGate
 from consensus.state.traffic_claims import granted_projects
-from orca.model.ids import PROJECT_NAME, ProjectName
+from orca.model.ids import ProjectName, project_name_problem
 
 
 def check_limits(state: ClusterState, command: Command) -> None:
@@ -32,16 +32,14 @@ def check_limits(state: ClusterState, command: Command) -> None:
 
 
 def _check_name(project: ProjectName) -> None:
-    if PROJECT_NAME.fullmatch(project):
-        return
     if any(character in project for character in "*?["):
-        problem = (
-            "a limit takes no patterns; name each project, or none for all. A limit on shop also covers its previews "
-            f"that are named shop{SEPARATOR}LABEL, such as shop{SEPARATOR}pr-7"
+        raise CommandRejected(
+            "invalid_request",
+            f"invalid project {project[:80]!r}: a limit takes no patterns; name each project, or none for all. A limit "
+            f"on shop also covers its previews that are named shop{SEPARATOR}LABEL, such as shop{SEPARATOR}pr-7",
         )
-    else:
-        problem = "must be at most 63 lowercase letters, digits and inner hyphens"
-    raise CommandRejected("invalid_request", f"invalid project {project[:80]!r}: {problem}")
+    if problem := project_name_problem(project):
+        raise CommandRejected("invalid_request", problem)
 
 
 def record_independent_projects(state: ClusterState, command: Command) -> None:

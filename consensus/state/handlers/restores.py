@@ -154,6 +154,7 @@ def _begin(state: ClusterState, at: StateRevision, command: RestoreProject) -> N
         is_on_mixture=is_on_mixture,
         replaced=replaced,
         volume=command.only_volume,
+        is_undo=command.is_undo and state.schema >= SchemaGate.UNDO_MARKS,
     )
 
 

@@ -470,6 +470,8 @@ def _remove_together(state: ClusterState, at: StateRevision, command: RemoveServ
     for project in projects:
         check_text("the project", project)
     check_unlocked(state, projects, command.lock, command.at_ms)
+    if command.deletes_preview and command.project not in state.project_copies:
+        raise CommandRejected("conflict", f"{command.project} is not a preview; nothing was removed")
     if missing := [display_name(one) for one in command.services if one not in state.services]:
         raise CommandRejected("not_found", f"there is no service {missing[0]}; nothing was removed")
     whole = sorted(one.id for one in state.services.values() if one.spec.project in projects)
@@ -481,7 +483,7 @@ def _remove_together(state: ClusterState, at: StateRevision, command: RemoveServ
     for record in sorted(records, key=lambda one: is_run(one.spec)):
         if record.id in state.services:  # a deploy job goes with its service
             remove_service(state, record.id, command.at_ms)
-    if records or command.plain_volumes:
+    if records or command.plain_volumes or command.deletes_preview:
         touch_plans(state, at)
     changes = (
         ServiceChange(service=one.id, action=ChangeAction.REMOVE, revision=one.current.revision) for one in records

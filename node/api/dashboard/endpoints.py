@@ -23,6 +23,8 @@ _file_route: Final = partial(
     variables={"folder": "the file's folder", "file": "the file's name"},
     other_statuses={304: "The file matches `If-None-Match`"},
 )
+_manual_route: Final = partial(_route, summary="Go to the first page of the manual", status=302, reply_media="")
+_TO_MANUAL: Final = Response(status=302, headers=(("location", "/ui/manual/index.html"),))
 
 
 @dataclass(frozen=True)
@@ -42,6 +44,14 @@ class DashboardEndpoints:
     @_route("GET", DASHBOARD_REDIRECT_PATH, PUBLIC, summary="Return from the sign-in provider", reply_media="text/html")
     async def show_dashboard_after_sign_in(self, call: Call[IgnoredQuery, NoBody]) -> Response:
         return await _serve(call.request, "app", "index.html")
+
+    @_manual_route("GET", "/ui/manual", PUBLIC)
+    async def show_manual(self, call: Call[IgnoredQuery, NoBody]) -> Response:
+        return _TO_MANUAL
+
+    @_manual_route("GET", "/ui/manual/", PUBLIC)
+    async def show_manual_index(self, call: Call[IgnoredQuery, NoBody]) -> Response:
+        return _TO_MANUAL
 
     @_file_route(
         "GET", "/ui/{folder}/{file}", PUBLIC, summary="Get a file of the web dashboard or a page of the manual"

@@ -17,7 +17,7 @@ from node.app_data.backups.repository.wal_archive import lineage
 from node.app_data.backups.tar_streams import incomplete_archive, read_entries
 from node.app_data.backups.thread_streams import CHUNKS_AHEAD, iterate_in_thread, unwrap_single_exception
 from node.app_data.earlier_files.location import Location
-from node.app_data.earlier_files.members import Members, archive_of, behind_link, listing_of
+from node.app_data.earlier_files.members import Members, behind_link, listing_of, stream_of
 from node.app_data.restores.backup_choice import own_backups
 from node.runtime.single_file_archive import SINGLE_FILE
 from node.runtime.volume_tar_validation import FILES
@@ -58,9 +58,14 @@ class BackupFiles:
                 return await trio.to_thread.run_sync(listing_of, (member for member, _ in members))
 
     @asynccontextmanager
-    async def read(self, location: Location, version: str) -> AsyncGenerator[AsyncIterator[bytes]]:
-        """Stream the path as a tar archive."""
-        async with self._members(location, version, keeps_links=True) as members, archive_of(members) as chunks:
+    async def read(
+        self, location: Location, version: str, *, is_raw: bool = False
+    ) -> AsyncGenerator[AsyncIterator[bytes]]:
+        """Stream the path as a tar archive, or if it `is_raw` the content of a file."""
+        async with (
+            self._members(location, version, keeps_links=True) as members,
+            stream_of(members, is_raw=is_raw) as chunks,
+        ):
             yield chunks
 
     @asynccontextmanager

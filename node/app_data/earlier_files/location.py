@@ -32,7 +32,7 @@ def locate(state: ClusterState, project: ProjectName, query: FileQuery) -> Locat
 
     full_name = f"{project}/{query.name}"
     service = state.services.get(ServiceId(full_name))
-    if service is not None:
+    if service is not None and not query.is_volume:
         mounts = {one.mount.target: one for spec in specs_in_use(service) for one in volumes_of(spec, query.slot)}
         location = _in_mounts(mounts, path)
         if location is not None:

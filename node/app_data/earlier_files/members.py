@@ -1,4 +1,4 @@
-"""Turn the members that a snapshot or backup has at a path into a listing or a tar archive."""
+"""Turn the members that a snapshot or backup has at a path into a listing or a download."""
 
 import tarfile
 from collections.abc import AsyncGenerator, AsyncIterator, Generator, Iterable, Iterator, Sequence
@@ -71,17 +71,24 @@ def listing_of(members: Iterable[tarfile.TarInfo]) -> Listing:
 
 
 @asynccontextmanager
-async def archive_of(members: Members) -> AsyncGenerator[AsyncIterator[bytes]]:
-    """Stream a tar archive. Raises NotFoundError before the first byte if there are no members."""
+async def stream_of(members: Members, *, is_raw: bool) -> AsyncGenerator[AsyncIterator[bytes]]:
+    """Stream a tar archive, or if it `is_raw` the content of a file. Raises OrcaError, if it can before any byte."""
     with closing(members):
         first = await trio.to_thread.run_sync(next, members, None)
         if first is None:
             raise NotFoundError("no such file or directory")
+        if is_raw and not first[0].isreg():  # a link may point anywhere, and is never followed
+            raise InvalidRequestError("that path is not a regular file", hint="download the directory that has it")
 
-        def write(sink: Sink) -> None:
+        def write_content(sink: Sink) -> None:
+            for _, content in chain([first], members):  # only their end shows that the snapshot has lasted
+                for chunk in content:
+                    sink.write(chunk)
+
+        def write_archive(sink: Sink) -> None:
             for member, content in chain([first], members):
                 write_entry(member, content, sink.write)
             sink.write(END_MARKER)
 
-        async with stream_from_thread(write) as chunks:
+        async with stream_from_thread(write_content if is_raw else write_archive) as chunks:
             yield chunks

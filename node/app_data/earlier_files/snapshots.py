@@ -12,7 +12,7 @@ from typing import Final
 
 from consensus.state.failover_records import FailoverGroup
 from node.app_data.earlier_files.location import Location
-from node.app_data.earlier_files.members import MISSING, Members, archive_of, behind_link, entry_of, listing_of
+from node.app_data.earlier_files.members import MISSING, Members, behind_link, entry_of, listing_of, stream_of
 from node.app_data.history.rpc import FindSnapshot, HistoryReply, ListSnapshots, Query
 from node.app_data.volumes.transfer.local_volumes import on_disk
 from node.runtime.volume_tar_validation import CHUNK_BYTES
@@ -50,11 +50,11 @@ class SnapshotFiles:
 
     @asynccontextmanager
     async def read(
-        self, group: FailoverGroup, location: Location, version: str
+        self, group: FailoverGroup, location: Location, version: str, *, is_raw: bool = False
     ) -> AsyncGenerator[AsyncIterator[bytes]]:
-        """Stream the path as a tar archive."""
+        """Stream the path as a tar archive, or if it `is_raw` the content of a file."""
         root = await self._pinned_root(group, location, version)
-        async with archive_of(_members(root, location.parts)) as chunks:
+        async with stream_of(_members(root, location.parts), is_raw=is_raw) as chunks:
             yield chunks
 
     async def _pinned_root(self, group: FailoverGroup, location: Location, version: str) -> Path:

@@ -19,6 +19,7 @@ from orca.model.backup_repository import (
     VerifyReply,
     VerifyRequest,
     VolumeRestoreRequest,
+    WorkReply,
 )
 
 _ERRORS: Final = tuple(
@@ -97,7 +98,23 @@ class RepositoryEndpoints:
     )
     async def store_backup(self, call: Call[NoQuery, NoBody]) -> RepositoryReply:
         forwarded = await self._forward(call, lambda to: to.back_up())
-        return forwarded or await self.operations.back_up()
+        reply = forwarded or await self.operations.back_up()
+        if reply.made is not None:
+            call.subject = f"backup {reply.made.id}"
+            if not reply.made.is_complete and reply.repository is not None:
+                call.failure = NotAvailableError(f"the backup is incomplete: {reply.repository.failure}")
+        return reply
+
+    @_route(
+        "GET",
+        "/v1/backups/repository/progress",
+        Permission(ADMIN, Scope.CLUSTER),
+        summary="Show how far the running backup or verification is",
+        errors=(NodeUnreachableError,),
+    )
+    async def show_backup_progress(self, call: Call[NoQuery, NoBody]) -> WorkReply:
+        forwarded = await self._forward(call, lambda to: to.progress())
+        return forwarded or self.operations.progress()
 
     @_route(
         "POST",
@@ -108,7 +125,10 @@ class RepositoryEndpoints:
     )
     async def verify_backup(self, call: Call[NoQuery, VerifyRequest]) -> VerifyReply:
         forwarded = await self._forward(call, lambda to: to.verify(call.body))
-        return forwarded or await self.operations.verify(call.body)
+        reply = forwarded or await self.operations.verify(call.body)
+        if failures := [f"{result.subject}: {result.failure}" for result in reply.verifications if result.failure]:
+            call.failure = ConflictError(f"the verification failed: {'; '.join(failures)}")
+        return reply
 
     @_route(
         "POST",

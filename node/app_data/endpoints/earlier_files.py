@@ -18,7 +18,7 @@ from orca.client.earlier_files import EarlierFileCalls
 from orca.client.volumes import TRANSFER_TIMEOUT_S
 from orca.errors import ConflictError, InvalidRequestError, NodeUnreachableError, NotAvailableError, NotFoundError
 from orca.http import StreamResponse
-from orca.model.earlier_files import FileQuery, Listing, VersionQuery, VersionsReply
+from orca.model.earlier_files import DownloadQuery, FileQuery, Listing, VersionQuery, VersionsReply
 from orca.model.ids import NodeId, ProjectName
 from orca.model.replica_path import TAR
 
@@ -97,21 +97,24 @@ class EarlierFileEndpoints:
         summary="Download a file or directory of one snapshot or backup as a tar archive",
         reply_media=TAR,
     )
-    async def download_earlier_files(self, call: Call[VersionQuery, NoBody]) -> StreamResponse:
+    async def download_earlier_files(self, call: Call[DownloadQuery, NoBody]) -> StreamResponse:
         call.subject = f"{call.path['project']}/{call.query.name}: {call.query.path} in {call.query.version}"
-        return StreamResponse(headers=(("content-type", TAR), ("cache-control", "no-store")), content=self._read(call))
+        # A browser must never take a user's file for a page of this origin.
+        media = "application/octet-stream" if call.query.raw else TAR
+        headers = (("content-type", media), ("x-content-type-options", "nosniff"), ("cache-control", "no-store"))
+        return StreamResponse(headers=headers, content=self._read(call))
 
     @asynccontextmanager
-    async def _read(self, call: Call[VersionQuery, NoBody]) -> AsyncGenerator[AsyncIterator[bytes]]:
+    async def _read(self, call: Call[DownloadQuery, NoBody]) -> AsyncGenerator[AsyncIterator[bytes]]:
         project, location = self._locate(call)
         group = self._group_of(project, call.query)
         async with self._other_node(call, self.repository_reader() if group is None else group.owner) as other:
             if other is not None:
                 archive = other.read(project, call.query)
             elif group is None:
-                archive = self.backups.read(location, call.query.version)
+                archive = self.backups.read(location, call.query.version, is_raw=call.query.raw)
             else:
-                archive = self.snapshots.read(group, location, call.query.version)
+                archive = self.snapshots.read(group, location, call.query.version, is_raw=call.query.raw)
             async with archive as chunks:
                 yield chunks
 

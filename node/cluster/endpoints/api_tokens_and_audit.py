@@ -42,7 +42,7 @@ class ApiTokenEndpoints:
     )
     async def create_api_token(self, call: Call[NoQuery, CreateApiTokenRequest]) -> ApiTokenView:
         """The client keeps the secret; the cluster stores only its hash."""
-        call.subject = f"token {call.body.id}"
+        call.subject = f"token {call.body.name} ({call.body.id})"
         return await self.tokens.create(call.body, by=call.author)
 
     @_route("GET", "/v1/api-tokens", Permission(ADMIN, Scope.CLUSTER), summary="List API tokens, without their secrets")
@@ -81,5 +81,6 @@ class ApiTokenEndpoints:
             since_ms=None if query.since_ms is None else WallMs(query.since_ms),
             actor=query.actor,
             subject=query.subject,
+            action=query.action,
         )
         return AuditReply(observation=self.reader.observation(), records=records)

@@ -1,7 +1,7 @@
 """Secret operations of the API. No response contains a value."""
 
 import hmac
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 
 from msgspec.structs import replace
@@ -18,7 +18,7 @@ from node.core.proposer import raise_if_rejected
 from orca.clock_rng_ids import Clock
 from orca.errors import InvalidRequestError, NotAvailableError, NotFoundError, PayloadTooLargeError, StoreCorruptError
 from orca.model.core_api_view import ServiceChange
-from orca.model.ids import NodeId, ProjectName, RequestId, SecretId, StateRevision
+from orca.model.ids import NodeId, ProjectName, RequestId, SecretId, StateRevision, project_name_problem
 from orca.model.roles_and_ca_states import Author
 from orca.model.secret_view import SecretView
 from orca.model.secrets import SECRET_BYTES_MAX, SECRET_NAME, is_internal, split_secret_id
@@ -77,6 +77,7 @@ class SecretControl:
         data key or a quorum.
         """
         _check(values)
+        self._check_projects(values)
         stored = {stored_id(self._state, secret): value for secret, value in values.items()}
         changed, changes = await self.store(stored, request_id=request_id, by=by)
         return tuple(sorted(map(public_id, changed))), changes
@@ -110,9 +111,18 @@ class SecretControl:
     def attach(self, command: PutServices, values: Mapping[SecretId, bytes]) -> PutServices:
         """Add the secrets that come with a deploy to its command. Raises like `set`."""
         _check(values)
+        self._check_projects(values)
         stored = self.stored_versions(values)
         new = {secret: value for secret, value in values.items() if secret not in stored}
         return replace(command, secrets=self._seal(new), secret_versions=stored)
+
+    def _check_projects(self, secrets: Iterable[SecretId]) -> None:
+        """Reject a new secret that no service could ever use. A webhook or a channel may use one that exists."""
+        for secret in secrets:
+            project, _ = split_secret_id(secret)
+            is_new = stored_id(self._state, secret) not in self._state.secrets
+            if is_new and project is not None and (problem := project_name_problem(project)):
+                raise InvalidRequestError(problem)
 
     def stored_versions(self, values: Mapping[SecretId, bytes]) -> dict[SecretId, StateRevision]:
         """Return the present or earlier version that already has each value. Raises NotAvailableError on a worker."""

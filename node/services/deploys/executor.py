@@ -67,6 +67,8 @@ class Deploys:
     ) -> ChangeReply:
         """Deploy all specs or none. Raises InvalidSpecError, ConflictError or NotAvailableError."""
         began_at = trio.current_time()
+        if request.plan:  # another node may just have accepted a change that the plan did not know
+            await self._planner.reader.catch_up()
         check_locks(self._replica.state, request, self._proposer.clock.wall())
         plan = await self._planner.plan(request, deployer, self._stored_form, is_dry_run=False, remote=remote)
         if plan.refusal is not None:

@@ -6,6 +6,7 @@ from consensus.state.cluster import ClusterState
 from consensus.state.commands.previews import PreviewEntry
 from node.app_data.volumes.bind_planner import StoragePlan
 from node.core.plan_digests import check_plan, plan_digest
+from node.core.service_lookup import service_marks
 from node.services.deploys.harms import find_harms
 from node.services.request_to_command import pruned_services
 from node.workloads.images.deploy_pinning import NeededLogins
@@ -43,8 +44,7 @@ class DeployPlan:
         """Return what identifies the plan. It has a second part for the images, unless one is yet to be found."""
         specs = self.request.specs
         replaced = (*(spec.id for spec in specs), *pruned_services(state, self.request))
-        revisions = {name: state.services[name].current.revision for name in replaced if name in state.services}
-        changes = plan_digest(self.asked.specs, self.asked.copy, revisions, self.harms(state))
+        changes = plan_digest(self.asked.specs, self.asked.copy, service_marks(state, replaced), self.harms(state))
 
         images = [pin_of(spec).digest for spec in specs if image_of(spec)]
         if "" in images or UNBUILT in images:

@@ -6,10 +6,9 @@ from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping
 from contextlib import aclosing
 from dataclasses import dataclass
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import msgspec
-import trio
 
 from node.api.caller import Caller
 from node.api.permissions import DEPLOYER, VIEWER, Permission, Scope
@@ -17,15 +16,11 @@ from node.api.query_param_types import BuildQuery, SpecsQuery
 from node.api.routing import (
     BLOB_BYTES_MAX,
     BUILD_BYTES_MAX,
-    JSON,
-    JSON_BYTES_MAX,
     WRITE_ERRORS,
     BodyKind,
     Call,
     NoBody,
     NoQuery,
-    check_content_type,
-    decode_json,
     route,
 )
 from node.api.streaming_responses import NDJSON, error_line, lines_response
@@ -34,8 +29,10 @@ from node.cluster.secrets import SecretControl
 from node.services.deploys.executor import Deploys
 from node.services.deploys.uploads import Uploads
 from node.services.endpoints.build_request import BUILD_MEDIA_TYPES, project_of_build, read_build_request
+from node.services.endpoints.deploy_request import SPECS_MEDIA, DeployRequestReader, SentDeploy
 from node.services.host_access_policy import check_confined
 from node.services.previews.data import RemotePlan
+from node.services.queries import ServiceQueries
 from node.workloads.endpoints.registries import RegistryEndpoints
 from node.workloads.images.deploy_pinning import Deployer
 from orca.client.api import NodeClient
@@ -64,11 +61,6 @@ from orca.model.restore import RestorePlan, RestoreRequest
 from orca.model.sources.variables import ProjectVariables, SetVariablesRequest
 from orca.model.spec import blobs_of
 
-if TYPE_CHECKING:
-    from orca.specs.text_loader import LoadedFile
-TOML: Final = "application/toml"
-YAML: Final = "application/yaml"
-SPECS_MEDIA: Final = (JSON, TOML, YAML)
 _DIGEST: Final = re.compile(r"sha256:[0-9a-f]{64}")
 _Errors = tuple[type[OrcaError], ...]
 _SPECS: Final[_Errors] = (InvalidSpecError, ConflictError, QuotaExceededError, *WRITE_ERRORS)
@@ -84,6 +76,8 @@ class DeployEndpoints:
     registries: RegistryEndpoints
     repository_reader: Callable[[], NodeId | None]
     secrets: SecretControl
+    requests: DeployRequestReader
+    queries: ServiceQueries
 
     @_route(
         "POST",
@@ -108,12 +102,16 @@ class DeployEndpoints:
     )
     async def deploy(self, call: Call[SpecsQuery, NoBody]) -> ChangeReply:
         """Blobs embedded in a service file are stored before its specs."""
-        request, blobs = await _read_specs(call)
+        request, blobs, file_warnings = await self._read(call)
         call.subject = ", ".join(display_name(spec.id) for spec in request.specs[:5])
         await self.check_access(call, request)
         for digest, content in blobs.items():
             if not self.uploads.has_blob(digest):
                 await self.uploads.put_blob(digest, _Once(content))
+        reply = await self._deploy_with_variables(call, request)
+        return msgspec.structs.replace(reply, warnings=(*file_warnings, *reply.warnings))
+
+    async def _deploy_with_variables(self, call: Call[SpecsQuery, NoBody], request: DeployRequest) -> ChangeReply:
         deployer = Deployer(deployer_projects(call.caller, request), partial(self.registries.store_login, call))
         if not request.variables or not self.secrets.sealers():
             return await self.deploys.deploy(request, by=call.author, deployer=deployer, remote=self._remote(call))
@@ -139,8 +137,22 @@ class DeployEndpoints:
         errors=_SPECS,
     )
     async def plan(self, call: Call[SpecsQuery, NoBody]) -> PlanReply:
-        request, _ = await _read_specs(call)
-        return await self.plan_as(call, request)
+        request, _, file_warnings = await self._read(call)
+        plan = await self.plan_as(call, request)
+        return msgspec.structs.replace(plan, warnings=(*file_warnings, *plan.warnings))
+
+    async def _read(self, call: Call[SpecsQuery, NoBody]) -> SentDeploy:
+        """Return the request. Raises ConflictError for the edit of a service that has changed since it was exported."""
+        service, exported = call.query.service, call.query.revision
+        if (service is None) != (exported is None):
+            raise InvalidRequestError("the query parameters 'service' and 'revision' need each other")
+        if service is not None and (present := self.queries.service(service).service.revision) != exported:
+            raise ConflictError(
+                f"{display_name(service)} has changed from revision {exported} to {present} since this edit began; "
+                "nothing was changed",
+                hint="copy your changes, and edit the present revision",
+            )
+        return await self.requests.read(call)
 
     async def plan_as(self, call: Call[Any, Any], request: DeployRequest) -> PlanReply:
         """Plan `request` with the rights of the caller."""
@@ -283,45 +295,6 @@ def _digest(call: Call[Any, Any]) -> BlobDigest:
     if _DIGEST.fullmatch(text) is None:
         raise InvalidRequestError(f"invalid digest {text[:80]!r}: must be sha256: followed by 64 lower-case hex digits")
     return BlobDigest(text)
-
-
-async def _read_specs(call: Call[SpecsQuery, NoBody]) -> tuple[DeployRequest, dict[BlobDigest, bytes]]:
-    """Parse the specs from a JSON body or a service file."""
-    media = check_content_type(call.request, SPECS_MEDIA)
-    content = await call.request.read(JSON_BYTES_MAX)
-    if media == JSON:
-        if call.query.project is not None:
-            raise InvalidRequestError(
-                "query parameter 'project' applies only to TOML and YAML; in JSON each spec names its project"
-            )
-        request = await decode_json(content, DeployRequest)
-        request = await call.with_bound_id(request, content)
-        return _with_options(request, call.query), {}
-    filename = "service.toml" if media == TOML else "compose.yaml"
-    loaded = await trio.to_thread.run_sync(partial(_load, content, filename, call.query.project))
-    if loaded.builds:
-        raise InvalidRequestError(
-            "the file builds images, but the request does not include their build contexts",
-            hint="use `orca deploy`, or build with POST /v1/builds first and reference the image in the file",
-        )
-    request = DeployRequest(specs=loaded.specs, secrets=loaded.secrets, has_secret_values=True)
-    return _with_options(request, call.query), loaded.blobs
-
-
-def _with_options(request: DeployRequest, query: SpecsQuery) -> DeployRequest:
-    return msgspec.structs.replace(
-        request,
-        keep_images=query.keep_images or request.keep_images,
-        ticket=query.ticket or request.ticket,
-        plan=query.plan or request.plan,
-        accepts_harm=query.accepts_harm or request.accepts_harm,
-    )
-
-
-def _load(content: bytes, filename: str, project: ProjectName | None) -> LoadedFile:
-    from orca.specs.text_loader import load_text  # imported lazily: the parsers take 2.5 MB that most nodes never need
-
-    return load_text(content, filename=filename, project=project)
 
 
 class _Once(AsyncIterator[bytes]):

@@ -31,7 +31,8 @@ class ProjectEndpoints:
     @_route("GET", "/v1/projects", Permission(VIEWER, Scope.LIST), summary="List projects with their condition")
     async def list_projects(self, call: Call[ReadQuery, NoBody]) -> ProjectsReply:
         visible = await self.services.visible_to(call.caller)
-        return ProjectsReply(observation=visible.observation, projects=project_views(self.log.state, visible))
+        projects = project_views(self.log.state, visible, call.caller.can_access)
+        return ProjectsReply(observation=visible.observation, projects=projects)
 
     @_route(
         "GET",
@@ -44,7 +45,7 @@ class ProjectEndpoints:
         name = ProjectName(call.path["project"])
         has_previews = any(preview.source == name for preview in self.log.state.project_copies.values())
         visible = await self.services.visible_to(call.caller, None if has_previews else name)
-        return project_reply(self.log.state, visible, name, call.caller.projects)
+        return project_reply(self.log.state, visible, name, call.caller.can_access, call.caller.projects)
 
     @_route(
         "GET",

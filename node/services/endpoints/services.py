@@ -14,7 +14,7 @@ from node.api.query_param_types import AllocationsQuery, ProjectReadQuery, ReadQ
 from node.api.routing import CHANGE_ERRORS, JSON, BodyKind, Call, NoBody, NoQuery, route
 from node.cluster.membership import Membership
 from node.core.open_alerts import AlertSource, with_alerts
-from node.services.endpoints.deploys import TOML
+from node.services.endpoints.deploy_request import TOML
 from node.services.operations import ServiceOperations
 from node.services.queries import ServiceQueries
 from node.services.views import with_pool_reports_of
@@ -39,7 +39,8 @@ from orca.model.core_api_view import (
     ServiceView,
     StatusReply,
 )
-from orca.model.ids import ProjectName, ServiceId, ServiceName, service_id
+from orca.model.ids import ProjectName, ServiceId, ServiceName, SpecRevision, service_id
+from orca.model.project_view import ActionPlan
 from orca.model.removal import RemovalRequest
 from orca.model.route_view import MaintenanceRequest
 from orca.model.service_export import ServiceExportReply
@@ -53,6 +54,12 @@ class SpecQuery(ReadQuery, frozen=True):
     """Parameters of reads that return a spec."""
 
     masked: Annotated[bool, msgspec.Meta(description="Mask credentials, as is always done for a viewer")] = False
+
+
+class RollbackQuery(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """The rollback that is planned."""
+
+    revision: Annotated[SpecRevision, msgspec.Meta(description="By default the previous revision")] | None = None
 
 
 def _action(
@@ -224,6 +231,17 @@ class ServiceEndpoints:
     async def end_maintenance(self, call: Call[NoQuery, ChangeRequest]) -> ChangeReply:
         return await self.operations.end_maintenance(_service(call), call.body, by=call.author)
 
+    @_route(
+        "GET",
+        f"{_SERVICE}/rollback/plan",
+        Permission(DEPLOYER, Scope.PATH),
+        summary="Show what a rollback of a service would do",
+        errors=(QuotaExceededError, *CHANGE_ERRORS),
+    )
+    async def plan_service_rollback(self, call: Call[RollbackQuery, NoBody]) -> ActionPlan:
+        request = RollbackRequest(revision=call.query.revision)
+        return await self.operations.plan_rollback(_service(call), request, by=call.author)
+
     @_action("rollback", "rollback_service", "Roll back to an earlier revision", RollbackRequest)
     async def rollback(self, call: Call[NoQuery, RollbackRequest]) -> ChangeReply:
         return await self.operations.rollback(_service(call), call.body, by=call.author)
@@ -247,13 +265,28 @@ class ServiceEndpoints:
         errors=CHANGE_ERRORS,
     )
     async def remove_together(self, call: Call[NoQuery, RemovalRequest]) -> ChangeReply:
-        if call.body.project is not None:
-            call.caller.check_project(call.body.project)
-        for service in call.body.services:
-            if service.count("/") != 1:
-                raise InvalidRequestError(f"invalid service {service[:80]!r}: expected PROJECT/NAME")
-            call.caller.check_project(ProjectName(service.partition("/")[0]))
+        _check_removal(call.caller, call.body)
         return await self.operations.remove_together(call.body, by=call.author, visible=call.caller.visible_projects)
+
+    @_route(
+        "POST",
+        "/v1/removals/plan",
+        Permission(DEPLOYER, Scope.SPECS),
+        summary="Show what a removal would do",
+        errors=CHANGE_ERRORS,
+    )
+    async def plan_removal(self, call: Call[NoQuery, RemovalRequest]) -> ActionPlan:
+        _check_removal(call.caller, call.body)
+        return await self.operations.plan_removal(call.body, by=call.author, visible=call.caller.visible_projects)
+
+
+def _check_removal(caller: Caller, request: RemovalRequest) -> None:
+    if request.project is not None:
+        caller.check_project(request.project)
+    for service in request.services:
+        if service.count("/") != 1:
+            raise InvalidRequestError(f"invalid service {service[:80]!r}: expected PROJECT/NAME")
+        caller.check_project(ProjectName(service.partition("/")[0]))
 
 
 def _with_condition(service: ServiceView) -> ServiceView:

@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass
 from functools import partial
-from typing import Final
+from typing import Any, Final
 
 from msgspec.structs import replace
 
@@ -37,7 +37,10 @@ class SourceEndpoints:
         summary="Show the variables and env files that a project has stored; only a deployer gets their values",
     )
     async def show_variables(self, call: Call[NoQuery, NoBody]) -> VariablesReply:
-        project = ProjectName(call.path["project"])
+        return await self.variables_of(call, ProjectName(call.path["project"]))
+
+    async def variables_of(self, call: Call[Any, Any], project: ProjectName) -> VariablesReply:
+        """Return what a project of the caller has stored, with its values if the caller may read them."""
         reply = await forward_to_member(call, self.secrets, lambda member: member.about_sources.variables(project))
         if reply is not None:
             return reply

@@ -1,7 +1,7 @@
 """Describe projects, from the cluster's state and the services that a caller may see. Never blocks."""
 
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 from consensus.state.cluster import ClusterState
 from consensus.state.former_services import former_revisions
@@ -23,15 +23,19 @@ from orca.model.wording import Condition, Remark, Tone
 from orca.project_texts import lag_text, preview_text
 from orca.takeover_window import describe_window
 
+type CanAccess = Callable[[ProjectName], bool]
 
-def project_views(state: ClusterState, visible: ServicesReply) -> tuple[ProjectView, ...]:
-    """Return the projects that have a service or a history in `visible`, by name."""
+
+def project_views(state: ClusterState, visible: ServicesReply, can_access: CanAccess) -> tuple[ProjectView, ...]:
+    """Return the projects that have a service or a history in `visible`, and the caller's previews, by name."""
     services: defaultdict[ProjectName, list[ServiceView]] = defaultdict(list)
     for service in visible.services:
         if service.run_of is None:
             services[service.project].append(service)
 
     names = services.keys() | {view.project for view in visible.failover}
+    # A preview without services still has production's data, and its page is where one deletes that.
+    names.update(filter(can_access, state.project_copies))
     return tuple(_project_view(state, visible, name, services[name]) for name in sorted(names))
 
 
@@ -57,11 +61,15 @@ def _failover_of(visible: ServicesReply, name: ProjectName) -> FailoverView | No
 
 
 def project_reply(
-    state: ClusterState, visible: ServicesReply, name: ProjectName, limit: tuple[ProjectName, ...] = ()
+    state: ClusterState,
+    visible: ServicesReply,
+    name: ProjectName,
+    can_access: CanAccess,
+    limit: tuple[ProjectName, ...] = (),
 ) -> ProjectReply:
     """Return one project in detail, for a caller with the project `limit`. Raises NotFoundError."""
-    projects = {view.name: view for view in project_views(state, visible)}
-    if name not in projects and not former_revisions(state, name):  # a removed one may yet be restored from a backup
+    projects = {view.name: view for view in project_views(state, visible, can_access)}
+    if name not in projects and not _may_be_restored(state, name):
         raise NotFoundError(f"there is no project {name[:80]!r}", hint="see `orca ls`")
 
     now_ms = visible.observation.at_ms
@@ -80,6 +88,12 @@ def project_reply(
         preview_name=preview_name,
         preview_obstacle=_preview_obstacle(state, name, preview_name),
     )
+
+
+def _may_be_restored(state: ClusterState, name: ProjectName) -> bool:
+    """Return whether a removed project could return from a backup. A preview that was deleted cannot."""
+    deleted_at_ms = state.expired_copies.get(name, -1)
+    return any(revision.at_ms > deleted_at_ms for revision in former_revisions(state, name))
 
 
 def _free_preview_name(state: ClusterState, source: ProjectName, limit: tuple[ProjectName, ...]) -> str:

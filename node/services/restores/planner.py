@@ -23,7 +23,7 @@ from node.app_data.restores.backup_choice import sources_in_backup, time_of_back
 from node.app_data.restores.sources import SNAPSHOTS, SourceFinder, volumes_to_restore, volumes_written_by
 from node.core.plan_digests import plan_digest
 from node.services.restores.plan_review import review_goals, service_returns
-from node.services.restores.release_choice import KEEP_RELEASE, Goals, ReleaseHistory
+from node.services.restores.release_choice import KEEP_RELEASE, TO_A_TIME, Goals, ReleaseHistory
 from node.services.restores.views import label_of, replaced_data
 from node.services.restores.volume_scope import data_to_undo, full_volume_id, scoped_request
 from orca.backup_times import format_time
@@ -189,7 +189,7 @@ class RestorePlanner:
             raise ConflictError(f"the failed restore of {project} is still trying to put that data back")
         replaced = self._replaced_data()
         if not replaced:
-            raise NotFoundError(f"{project} has no restore of the last 7 days to undo", hint="use --at TIME")
+            raise NotFoundError(f"{project} has no restore of the last 7 days to undo", hint=TO_A_TIME)
         last = data_to_undo(replaced, self._request.volume)
         if not last.sources:
             raise NotFoundError(f"the last restore of {project} replaced only empty or lost volumes")
@@ -207,7 +207,13 @@ class RestorePlanner:
             missing.difference_update(returning)
         if missing:
             raise self._missing_error(sorted(missing), last.at_ms, has_others=bool(sources))
-        return _Choice(last.at_ms, sources, goals, self._history.release_at(last.at_ms))
+        return _Choice(last.at_ms, sources, goals, self._history.release_at(last.at_ms), self._undo_warnings(last))
+
+    def _undo_warnings(self, undone: ReplacedData) -> tuple[str, ...]:
+        if self._state.restores[self._project].is_last_to_replace:
+            return ()
+        earlier = f"the {'update' if undone.is_checkpoint else 'restore'} of {format_time(undone.at_ms)}"
+        return (f"the last attempt changed nothing, so this undoes {earlier}, and replaces all that was written since",)
 
     async def _require_snapshot(self, group: FailoverGroup | None, source: VolumeSource) -> FoundSnapshot:
         """Return the snapshot of `source`. Raises NotFoundError if the present owner lacks it."""
@@ -267,7 +273,7 @@ class RestorePlanner:
 
         hint = f"`orca restore {project} --list` and `orca backup ls` show what there is"
         if deletion is not None and deletion.at_ms < at_ms:
-            hint = f"volumes were deleted before then; `--at {exact_time(deletion.at_ms)}` selects their last data"
+            hint = f"volumes were deleted before then; a restore to {exact_time(deletion.at_ms)} has their last data"
         elif any(volume not in self._state.volumes for volume in missing):
             hint += "; a volume that was removed can get a backup only after a deploy has created it again"
         elif advice := _protection_advice(self._state, project, missing):

@@ -16,6 +16,7 @@ from orca.errors import ConflictError, NotFoundError
 from orca.model.ids import ProjectName, ServiceId, display_name
 from orca.model.units import WallMs
 
+TO_A_TIME: Final = "restore to a time instead"
 KEEP_RELEASE: Final = "deploy the earlier code first, and then restore only the data with --keep-release"
 type Goals = dict[ServiceId, ServiceGoal]
 
@@ -54,7 +55,7 @@ class ReleaseHistory:
         deploy = f"deploy {release}" if release else "the last deploy"
         numbers = sorted({number for number, _ in changes if number})
         known = ", ".join(map(str, numbers)) or "none"
-        raise NotFoundError(f"{deploy} is not on record; these are: {known}", hint="use --at TIME")
+        raise NotFoundError(f"{deploy} is not on record; these are: {known}", hint=TO_A_TIME)
 
     def release_at(self, at_ms: WallMs) -> int:
         """Return the number of the last release that ran at `at_ms`; 0 if that is unknown."""

@@ -21,6 +21,11 @@ def restore_reply(state: ClusterState, project: ProjectName, now_ms: WallMs) -> 
     if restore is None:
         return RestoreReply(project=project)
 
+    last = restore.replaced[-1] if restore.replaced else None
+    undo_until_ms = None
+    if last is not None and last.sources and now_ms < last.until_ms:
+        undo_until_ms = last.until_ms
+
     goals = restore.before | restore.goals
     status = RestoreStatus(
         id=restore.id,
@@ -31,17 +36,15 @@ def restore_reply(state: ClusterState, project: ProjectName, now_ms: WallMs) -> 
         services=tuple(service for service in sorted(goals) if goals[service].is_running),
         failure=restore.failure,
         is_stuck=restore.is_stuck,
+        is_undo=restore.is_undo,
+        is_update=restore.is_checkpoint,
+        can_undo=undo_until_ms is not None and restore.phase.has_ended and restore.is_last_to_replace,
     )
     if restore.is_checkpoint and not restore.is_stuck:
         text = f"the update of {format_time(restore.began_at_ms)} by {restore.actor}; see `orca updates`"
     else:
         text = restore_status_text(status)
-    status = replace(status, text=text)
-
-    last = restore.replaced[-1] if restore.replaced else None
-    if last is None or not last.sources or now_ms >= last.until_ms:
-        return RestoreReply(project=project, restore=status)
-    return RestoreReply(project=project, restore=status, undo_until_ms=last.until_ms)
+    return RestoreReply(project=project, restore=replace(status, text=text), undo_until_ms=undo_until_ms)
 
 
 def replaced_data(state: ClusterState, project: ProjectName, now_ms: WallMs) -> list[ReplacedData]:

@@ -12,6 +12,7 @@ from consensus.state.backup_queries import running_restore
 from consensus.state.cluster import ClusterState
 from consensus.state.restore_records import ReplacedData
 from node.app_data.restores.sources import volumes_to_restore
+from node.services.restores.release_choice import TO_A_TIME
 from orca.errors import ConflictError, InvalidRequestError, NotFoundError
 from orca.model.ids import ProjectName
 from orca.model.restore import RestoreRequest
@@ -66,4 +67,4 @@ def data_to_undo(replaced: Sequence[ReplacedData], volume: str) -> ReplacedData:
         has_nothing = not data.sources and not is_of_other_volume
         if not volume or has_nothing or any(source.volume == volume for source in data.sources):
             return data
-    raise NotFoundError(f"no restore of the last 7 days has replaced {volume}", hint="use --at TIME")
+    raise NotFoundError(f"no restore of the last 7 days has replaced {volume}", hint=TO_A_TIME)

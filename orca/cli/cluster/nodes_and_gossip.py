@@ -137,16 +137,14 @@ async def warn_of_stopped_writes(client: NodeClient, node: str, console: Console
     """Print the services that would accept no writes without `node`, and how to avoid that."""
     from orca.cli.output.text_layout import clean
     from orca.errors import OrcaError
+    from orca.move_warnings import stopped_write_warnings
 
     try:
         reply = await client.node_loss(node)
     except OrcaError:
         return  # the command itself reports an unknown node or a lost quorum
-    for loss in reply.nodes:
-        for impact in loss.stopped_writes:
-            console.warning(
-                clean(f"without {loss.name}, {impact.subject} {impact.message}. To avoid that, {impact.fix}")
-            )
+    for warning in stopped_write_warnings(reply):
+        console.warning(clean(warning))
 
 
 def _removal(removal: NodeRemoval, console: Console) -> None:

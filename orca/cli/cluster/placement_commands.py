@@ -192,6 +192,7 @@ async def _undrain(session: Session, name: str) -> None:
         help="Stop any remaining replicas after this time (default: never).",
     ),
     option("--with-volumes", is_flag=True, help="Also move the node's volumes, with the replicas that use them."),
+    option("--dry-run", "is_dry_run", is_flag=True, help="Only show what would happen to each replica."),
     option("--detach", "-d", "is_detached", is_flag=True, help="Do not wait until the node is empty."),
     option(
         "--timeout",
@@ -208,7 +209,7 @@ async def _undrain(session: Session, name: str) -> None:
     ),
     examples=["orca drain n2 --with-volumes --deadline 30m"],
 )
-async def drain_command(
+async def drain_command(  # noqa: PLR0913 - one parameter per option
     session: Session,
     name: str,
     reason: str,
@@ -216,6 +217,8 @@ async def drain_command(
     is_detached: bool,
     timeout_s: float,
     with_volumes: bool = False,
+    *,
+    is_dry_run: bool = False,
 ) -> int:
     """Move a node's replicas to other nodes."""
     import math
@@ -223,7 +226,13 @@ async def drain_command(
     import trio
 
     from orca.cli.cluster.nodes_and_gossip import warn_of_stopped_writes
+    from orca.cli.output.plan_text import show_dry_run
     from orca.model.placement_and_drain_view import DrainRequest
+
+    if is_dry_run:
+        async with session.client() as client:
+            show_dry_run(await client.plan_drain(name, with_volumes=with_volumes), session.console)
+        return 0
 
     async with session.client() as client:
         await _warn_of_unreplicated_data(client, name, session.console)
@@ -247,19 +256,17 @@ async def drain_command(
 
 
 async def _warn_of_unreplicated_data(client: NodeClient, name: str, console: Console) -> None:
-    from orca.cli.output.failover import stray_data_warnings
-    from orca.cli.output.postgres import unreplicated_warnings
+    from orca.cli.output.text_layout import clean
     from orca.errors import NotFoundError
+    from orca.move_warnings import move_warnings
 
     try:
         node = (await client.node_care(name)).node
     except NotFoundError:
         return  # the leader decides: it may know a node that has only just joined
     reply = await client.services()
-    for warning in unreplicated_warnings(reply.services, [node]):
-        console.warning(warning)
-    for warning in stray_data_warnings(reply.failover, reply.services, [node]):
-        console.warning(warning)
+    for warning in move_warnings(reply.failover, reply.services, [node]):
+        console.warning(clean(warning))
 
 
 def _progress(reply: NodeCareReply, console: Console, told: tuple[str, ...]) -> tuple[str, ...]:

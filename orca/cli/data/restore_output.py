@@ -44,7 +44,9 @@ def show_status(reply: RestoreReply, console: Console) -> None:
     if (status := reply.restore) is not None:
         console.line(clean(status.text or restore_status_text(status)))
     if reply.undo_until_ms is not None:
-        console.line(f"`orca restore {clean(reply.project)} --undo` works until {format_time(reply.undo_until_ms)}")
+        scope = "" if status is None or status.can_undo else ", and takes back the last restore that succeeded"
+        until = format_time(reply.undo_until_ms)
+        console.line(f"`orca restore {clean(reply.project)} --undo` works until {until}{scope}")
 
 
 def show_snapshots(reply: RestoreReply, console: Console) -> None:

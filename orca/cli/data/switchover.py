@@ -112,14 +112,14 @@ async def _switch_database(
 ) -> None:
     import trio
 
-    from orca.cli.output.postgres import unreplicated_line
     from orca.cli.output.text_layout import clean
     from orca.errors import NotAvailableError
     from orca.model.ids import display_name
     from orca.model.postgres import PostgresRole
+    from orca.move_warnings import unreplicated_text
 
     if found.postgres is not None and found.postgres.unreplicated:
-        session.console.warning(unreplicated_line(display_name(found.id), found.postgres).removeprefix("! "))
+        session.console.warning(clean(unreplicated_text(display_name(found.id), found.postgres)))
     reply = await client.switch_over(found.id, request)
     name, deadline = display_name(found.id), trio.current_time() + timeout_s
     while True:

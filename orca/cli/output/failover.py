@@ -1,16 +1,14 @@
 """Describe the projects whose volumes fail over."""
 
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final
 
 from orca.backup_times import format_time
 from orca.cli.output.text_layout import clean, wrap
 from orca.model.conditions import failover_remarks
-from orca.model.core_api_view import ServiceView
 from orca.model.failover import DEFAULT_SNAPSHOT_EVERY_S
 from orca.model.failover_view import WAIT_MINUTES, FailoverState, FailoverView, OutputWaitView
-from orca.model.ids import display_name, split_service_id
-from orca.model.own_files import IMMOVABLE
+from orca.model.ids import display_name
 from orca.model.protection import ProtectionLevel
 from orca.model.units import format_bytes, format_duration
 from orca.model.wording import Tone
@@ -73,21 +71,6 @@ def _history_line(view: FailoverView) -> str:
     copying = view.standbys and f"copying it to {', '.join(one.node_name for one in view.standbys)}"
     parts = (f"history on {view.owner_name}, without failover", view.change or copying or "")
     return clean(f"{view.project}: {'; '.join(filter(None, parts))}")
-
-
-def stray_data_warnings(
-    views: Iterable[FailoverView], services: Iterable[ServiceView], nodes: Collection[str]
-) -> Iterator[str]:
-    """Yield what the projects that have a replica on one of `nodes` would lose if their replicas moved."""
-    losses = {view.project: view.losses_of_a_move for view in views}
-    for service in services:
-        replicas = [replica for replica in service.allocations if replica.node in nodes]
-        project = split_service_id(service.id)[0]
-        if replicas and project in losses:
-            yield from map(clean, losses[project])
-            losses[project] = ()
-        elif any(replica.has_immovable_files for replica in replicas):
-            yield f"{display_name(service.id)} has files outside its volumes, which {IMMOVABLE}"
 
 
 def show_protection(views: Iterable[FailoverView], console: Console) -> None:

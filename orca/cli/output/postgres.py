@@ -1,12 +1,11 @@
 """Describe the roles and lag of a replicated database."""
 
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Iterator
 
 from orca.cli.output.text_layout import clean
-from orca.model.core_api_view import ServiceView
-from orca.model.ids import display_name
 from orca.model.postgres import PostgresMemberView, PostgresRole, PostgresView
 from orca.model.units import format_bytes
+from orca.move_warnings import unreplicated_text
 
 
 def role_text(view: PostgresView, member: PostgresMemberView) -> str:
@@ -41,18 +40,4 @@ def problem_lines(name: str, view: PostgresView) -> Iterator[str]:
         if one.problem not in view.problem:
             yield clean(f"! {name} on {one.node_name}: {one.problem}")
     if view.unreplicated:
-        yield unreplicated_line(name, view)
-
-
-def unreplicated_warnings(services: Iterable[ServiceView], nodes: Collection[str]) -> Iterator[str]:
-    """Yield what the databases whose primary is on one of `nodes` would lose with a change of primary."""
-    for service in services:
-        view = service.postgres
-        if view is not None and view.unreplicated and view.primary in nodes:
-            yield unreplicated_line(display_name(service.id), view).removeprefix("! ")
-
-
-def unreplicated_line(name: str, view: PostgresView) -> str:
-    """Say what a change of primary would lose."""
-    lost = " and ".join(view.unreplicated)
-    return clean(f"! {name}: a failover, switchover, drain or reboot of the primary's host loses its {lost}")
+        yield clean(f"! {unreplicated_text(name, view)}")

@@ -60,10 +60,10 @@ def audit(reply: AuditReply, console: Console) -> None:
             clean(one.actor) or "anonymous",
             clean(one.origin) or "-",
             clean(one.action) + (f" x{one.count}" if one.count > 1 else ""),
-            clean(one.subject) or "-",
+            clean(one.subject_name or one.subject) or "-",
             "ok" if one.result == "ok" else Cell(clean(f"{one.result}: {one.message}".removesuffix(": ")), "yellow"),
         ]
-        for one in reply.records
+        for one in sorted(reply.records, key=lambda record: record.at_ms)  # merged denials are recorded late
     ]
     if rows:
         console.table(columns, rows)

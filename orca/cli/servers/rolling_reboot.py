@@ -7,8 +7,7 @@ from typing import Final
 from urllib.parse import urlencode
 
 from orca.cli.output.console import Console
-from orca.cli.output.failover import stray_data_warnings
-from orca.cli.output.postgres import unreplicated_warnings
+from orca.cli.output.text_layout import clean
 from orca.cli.servers.connection import Connection, HostStepError
 from orca.cli.servers.hosts import ask_node, confirm, on_each, take_over, wait_out
 from orca.cli.servers.reboot_plan import (
@@ -28,6 +27,7 @@ from orca.errors import ForbiddenError, NodeUnreachableError, NotAvailableError,
 from orca.model.core_api_view import NodeView, StatusReply
 from orca.model.node_loss_view import NodeLoss, NodeLossReply
 from orca.model.quorum_view import QuorumReply
+from orca.move_warnings import move_warnings
 
 _CHECK_S: Final = 10.0
 """Time for a passing problem to end before the first reboot."""
@@ -63,10 +63,8 @@ class RollingReboot:
             plan += [f"    {line}" for line in describe_interruptions(self._predict_loss(host))]
         status = ask_node(self._hosts[0], "/v1/status", StatusReply)
         nodes = [state.node for state in self._states.values()]
-        for warning in unreplicated_warnings(status.services, nodes):
-            self._console.warning(warning)
-        for warning in stray_data_warnings(status.failover, status.services, nodes):
-            self._console.warning(warning)
+        for warning in move_warnings(status.failover, status.services, nodes):
+            self._console.warning(clean(warning))
         confirm(self._console, plan, is_confirmed=is_confirmed)
         take_over(self._hosts, self._states)
         names = [self._states[host.label].name for host in self._hosts]

@@ -207,7 +207,7 @@ async def resume_command(session: Session, name: str, is_detached: bool, timeout
         help="Revision to restore (default: the previous one).",
         shell_complete=complete_revision,
     ),
-    option("--dry-run", "is_dry_run", is_flag=True, help="Only show the plan for a project."),
+    option("--dry-run", "is_dry_run", is_flag=True, help="Only show the plan."),
     undone_release_option(),
     *wait_options(),
     more="The earlier spec is deployed as a new revision. List revisions with: orca history SERVICE\n\n"
@@ -234,7 +234,8 @@ async def rollback_command(
 
     if is_dry_run:
         async with session.client() as client:
-            show_dry_run(await plan_rollback(client, name, revision), session.console)
+            plan = await plan_rollback(client, name, None if revision is None else SpecRevision(revision))
+        show_dry_run(plan, session.console)
         return 0
 
     if not is_sure and can_ask(session.console):

@@ -15,7 +15,7 @@ from orca.errors import InvalidRequestError, InvalidSpecError, Problem
 from orca.model.ids import ProjectName, ServiceId
 from orca.model.spec import ServiceSpec
 from orca.specs.compose_project_name import ProjectNames
-from orca.specs.error_collector import is_over_budget
+from orca.specs.error_collector import is_over_budget, warning_texts
 from orca.specs.file_loader import ComposeOptions, is_override_of, load_path
 from orca.specs.local_files import read_bounded, read_env_files
 from orca.specs.relative_binds import RelativeBind
@@ -128,7 +128,7 @@ def _combine(loaded: Mapping[tuple[str, ...], LoadedFile], *, checkout: Path | N
     )
     read = [path for one in loaded.values() for path in (*one.documents, *one.sources)]
     unread = {files: find_unread_files(Path(files[0]), read) for files in loaded if files != ("-",)}
-    warnings = _warnings([each for one in loaded.values() for each in one.ignored])
+    warnings = warning_texts([each for one in loaded.values() for each in one.ignored])
     for files, found in unread.items():
         warnings += _unread_warning(Path(files[0]), loaded[files], found, is_pushed=checkout is not None)
     given = msgspec.structs.replace(given, warnings=warnings)
@@ -158,12 +158,6 @@ def _unread_warning(path: Path, loaded: LoadedFile, unread: Sequence[Path], *, i
     used = ", ".join(os.path.relpath(one, path) for one in loaded.documents[:_UNREAD_SHOWN])
     remedy = "use one Compose file with `include` and `x-orca`" if is_pushed else "name each one on the command line"
     return (f"{', '.join(names[:_UNREAD_SHOWN])}{more}: not read, only {used}; to deploy more files, {remedy}",)
-
-
-def _warnings(ignored: Sequence[Problem]) -> tuple[str, ...]:
-    """Return the warnings as text. The one about `container_name`, which most services have, is given once."""
-    repeated = set([one for one in ignored if one.key.endswith(".container_name")][1:])
-    return tuple(str(one) for one in ignored if one not in repeated)
 
 
 def _group(paths: Sequence[str], compose_files: Sequence[str]) -> list[tuple[str, ...]]:

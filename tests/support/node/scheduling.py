@@ -41,7 +41,7 @@ class Admitted(World):
         self._fresh = itertools.count()
         self.volume_data: dict[RuntimeKind, VolumeData] = {}
         proposer = self.proposer = Proposer(self, self, self)
-        self.node_admin = NodeAdmin(self, proposer, self)
+        self.node_admin = NodeAdmin(self, proposer, self, lambda: self.observed)
         self.locks = Locks(proposer, self)
         self.quotas = Quotas(proposer, self)
         self.webhooks = WebhookService(proposer, self)

@@ -34,6 +34,7 @@ from orca.model.backup_repository import (
     VerifyReply,
     VerifyRequest,
     VolumeRestoreRequest,
+    WorkReply,
 )
 from orca.model.ids import DEFAULT_PROJECT, NodeId, ProjectName
 from orca.model.roles_and_ca_states import Author
@@ -59,6 +60,10 @@ class RepositoryOperations:
     def show(self) -> RepositoryReply:
         """Return the settings and latest results."""
         return RepositoryReply(repository=repository_view(self._proposer.state))
+
+    def progress(self) -> WorkReply:
+        """Return how far this node's backup or verification is."""
+        return WorkReply(work=self._runner.progress.view)
 
     async def configure(self, request: RepositoryRequest, by: Author) -> RepositoryReply:
         """Set the repository, creating it if needed, or change its settings."""

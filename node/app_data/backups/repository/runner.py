@@ -15,6 +15,7 @@ from consensus.state.witnesses import witnesses
 from node.app_data.backups.archive_contents import PreparedBackup
 from node.app_data.backups.repository.catalog import Catalog, Manifest
 from node.app_data.backups.repository.peer_rpc import BackupPeers
+from node.app_data.backups.repository.progress import Progress
 from node.app_data.backups.repository.read_only import ReadOnlyRestic, drill_error
 from node.app_data.backups.repository.restic import Restic
 from node.app_data.backups.repository.session import ACCESS_SECRET, RepositorySession, reason_of
@@ -47,6 +48,7 @@ class RepositoryRunner:
     record_event: Callable[[EventKind, str, Severity], None]
     turn: trio.Lock = field(default_factory=trio.Lock)
     wal: WalShipper = field(default_factory=WalShipper)
+    progress: Progress = field(default_factory=Progress)
 
     @property
     def record(self) -> RepositoryRecord:
@@ -123,7 +125,8 @@ class RepositoryRunner:
         if session.record.restore is not None and session.record.restore.holds_all:
             raise ConflictError("the cluster is being restored", hint="`orca backup ls` shows the progress")
         try:
-            backup, catalog = await BackupWriter(session, self.prepare, self.wal).run()
+            with self.progress.tracking("backup", session.now_ms()):
+                backup, catalog = await BackupWriter(session, self.prepare, self.wal, self.progress).run()
         except (OrcaError, OSError) as error:
             reason, failures = reason_of(error), session.record.status.failures + 1
             self.record_event(EventKind.BACKUP_FAILED, f"backup failed: {reason}", Severity.ERROR)
@@ -145,7 +148,8 @@ class RepositoryRunner:
     async def verify(self, session: RepositorySession, request: VerifyRequest) -> list[Verification]:
         """Verify a backup and record the outcome. Raises OrcaError if nothing could be tried."""
         try:
-            results = await verify(session, request)
+            with self.progress.tracking("verification", session.now_ms()):
+                results = await verify(session, request)
         except OrcaError as error:
             status, now_ms = session.record.status, session.now_ms()
             if request != VerifyRequest() or not status.backup:

@@ -26,6 +26,7 @@ from node.app_data.backups.repository.catalog import (
     part_tags,
 )
 from node.app_data.backups.repository.peer_rpc import ReadImage, ReadVolume, Result
+from node.app_data.backups.repository.progress import Progress
 from node.app_data.backups.repository.restic import Send
 from node.app_data.backups.repository.retention import expired
 from node.app_data.backups.repository.session import REASON_MAX, RepositorySession, reason_of
@@ -41,8 +42,13 @@ class BackupWriter:
     """Makes one backup. `prepare` collects the state (`Collector.prepare`)."""
 
     def __init__(
-        self, session: RepositorySession, prepare: Callable[[], Awaitable[PreparedBackup]], wal: WalShipper
+        self,
+        session: RepositorySession,
+        prepare: Callable[[], Awaitable[PreparedBackup]],
+        wal: WalShipper,
+        progress: Progress | None = None,
     ) -> None:
+        self._progress = progress or Progress()
         self._session, self._prepare, self._wal = session, prepare, wal
         self._failures: dict[tuple[str, str], str] = {}
         self._added_bytes = 0
@@ -61,8 +67,11 @@ class BackupWriter:
             self._failures["modules and shipped files", ""] = f"{len(prepared.missing)} are on no reachable node"
         items, _ = coverage(prepared.state, session.record.settings.exclude)
         own = [one for one in before.backups if one.writer == origin.writer or one.id == session.record.status.backup]
+        images = built_images(prepared.state)
+        self._progress.expect(len(items) + len(images) + 1)  # the state is the last
         parts = await self._volumes(items, own, origin.id)
-        for digest, specs in built_images(prepared.state).items():
+        for digest, specs in images.items():
+            self._progress.begin(f"image {image_of(specs[0])}")
             parts += await self._image(digest, image_of(specs[0]), [one for one in own if one.writer == origin.writer])
         backup = Manifest(
             id=origin.id,
@@ -74,6 +83,7 @@ class BackupWriter:
             added_bytes=self._added_bytes,
             parts=tuple(parts),
         )
+        self._progress.begin("the cluster's state")
         await self._commit(backup, prepared)
         catalog = await session.restic.catalog()
         if catalog.find(backup.id) != backup:
@@ -102,6 +112,7 @@ class BackupWriter:
         """Store volumes of one node, which copies them at one instant if it can."""
         parts: dict[tuple[str, str], Part] = {}
         for index, item in enumerate(items):
+            self._progress.begin(f"volume {item.volume}")
             request = ReadVolume(
                 volume=item.volume, backup=backup, companions=tuple(later.volume for later in items[index + 1 :])
             )
@@ -144,6 +155,7 @@ class BackupWriter:
             async def count(piece: bytes) -> None:
                 nonlocal size
                 size += len(piece)
+                self._progress.count(len(piece))
                 await send(piece)
 
             result = await self._session.peers.call(node, request, send=count)

@@ -53,7 +53,9 @@ from node.monitoring.endpoints.events import EventEndpoints
 from node.monitoring.endpoints.timeseries import SeriesEndpoints
 from node.monitoring.event_queries import EventQueries
 from node.monitoring.timeseries.queries import SeriesQueries
+from node.services.endpoints.deploy_request import DeployRequestReader
 from node.services.endpoints.deploys import DeployEndpoints
+from node.services.endpoints.drain_plan import DrainPlanEndpoints
 from node.services.endpoints.followed_images import FollowedImageEndpoints
 from node.services.endpoints.git_receive_pack import GitPushEndpoints
 from node.services.endpoints.locks import LockEndpoints
@@ -118,7 +120,9 @@ def no_directories(fake):
 
 def service_endpoints(fake, registries, firing):
     services = ServiceEndpoints(fake, fake, fake.membership, firing)
-    deploys = DeployEndpoints(fake, fake, registries, lambda: None, fake.secrets)
+    sources = SourceEndpoints(VariableStore(fake.admitted.proposer, None), fake.secrets, no_directories(fake), fake)
+    requests = DeployRequestReader(fake.project_specs, sources.variables_of)
+    deploys = DeployEndpoints(fake, fake, registries, lambda: None, fake.secrets, requests, fake)
     cloner = ProjectCloner(fake.admitted.proposer, None, None)
     return (
         services,
@@ -128,7 +132,8 @@ def service_endpoints(fake, registries, firing):
         WatchEndpoints(fake, fake, fake.membership, firing),
         ReadinessEndpoints(fake, fake, fake.membership, fake, fake.apply_routes),
         NodeLossEndpoints(fake.predict_loss),
-        SourceEndpoints(VariableStore(fake.admitted.proposer, None), fake.secrets, no_directories(fake), fake),
+        DrainPlanEndpoints(fake.node_admin, fake, fake.predict_loss),
+        sources,
         LockEndpoints(fake.locks),
         FollowedImageEndpoints(None, fake.admitted.proposer, fake),
         QuotaEndpoints(fake.quotas),

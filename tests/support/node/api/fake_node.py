@@ -333,6 +333,12 @@ class FakeControl(FakeBlobs):
     async def remove_together(self, request, *, by, visible):
         return await self._change("remove", request.services[0], request, by)
 
+    async def plan_removal(self, request, *, by, visible):
+        raise NotFoundError("there is nothing to remove")
+
+    async def plan_rollback(self, service, request, *, by):
+        raise NotFoundError(f"{service} has no earlier revision")
+
     async def plan_project_rollback(self, project, *, by):
         raise NotFoundError(f"{project} has no deploy to undo")
 
@@ -421,7 +427,7 @@ class FakeControl(FakeBlobs):
         await trio.lowlevel.checkpoint()
 
     async def page(
-        self, *, limit: int, before: LogIndex | None, since_ms: WallMs | None, actor: str | None, subject: str | None
+        self, *, limit: int, before: LogIndex | None, since_ms: WallMs | None, actor, subject, action
     ) -> tuple[AuditView, ...]:
         self.calls.append(("audit", "", (limit, before, since_ms, actor, subject)))
         await trio.lowlevel.checkpoint()

@@ -42,7 +42,7 @@ class Log:
 
 def record(actor: str = "token:ci", port: int = 1, action: str = "put_services") -> AuditedAction:
     author = Author(actor=actor, origin=f"tcp:10.0.0.9:{port}")
-    return AuditedAction(author=author, action=action, subject="shop/web", result="forbidden")
+    return AuditedAction(author=author, at_ms=0, action=action, subject="shop/web", result="forbidden")
 
 
 def test_first_denial_of_a_kind_is_recorded_and_repeats_are_counted() -> None:

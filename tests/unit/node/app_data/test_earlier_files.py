@@ -10,7 +10,7 @@ import trio
 
 from node.app_data.earlier_files.backups import select_members
 from node.app_data.earlier_files.location import Location, locate
-from node.app_data.earlier_files.members import archive_of, listing_of
+from node.app_data.earlier_files.members import listing_of, stream_of
 from node.app_data.earlier_files.snapshots import SnapshotFiles
 from node.app_data.history.rpc import FoundSnapshot, HistoryReply
 from node.app_data.pool.history_record import History
@@ -54,7 +54,7 @@ class Backup:
         return select_members(lambda: iter([self.tar]), at(path), keeps_links=keeps_links)
 
     def read(self, path):
-        return archive_of(self.members(path, keeps_links=True))
+        return stream_of(self.members(path, keeps_links=True), is_raw=False)
 
     async def listing(self, path):
         return listing_of(member for member, _ in self.members(path, keeps_links=False))

@@ -47,7 +47,7 @@ volumes: {named: {name: kept}, old: {external: true, name: legacy}}
 
 
 def shop_of(world):
-    return project_reply(world.state, with_conditions(world.services()), "shop")
+    return project_reply(world.state, with_conditions(world.services()), "shop", lambda _: True)
 
 
 def plan_of(world, release):
@@ -76,7 +76,7 @@ def test_project_lists_its_holders_and_its_deploys_but_not_a_restart():
     changes = [[change.text.partition(",")[0] for change in deploy.changes] for deploy in reply.deploys]
     assert changes == [["web: revision 2"], ["db: revision 1", "web: revision 1"]]
     with pytest.raises(NotFoundError):
-        project_reply(world.state, with_conditions(world.services()), "sho")
+        project_reply(world.state, with_conditions(world.services()), "sho", lambda _: True)
 
 
 def test_rollback_plan_changes_nothing_and_says_what_the_rollback_then_does():

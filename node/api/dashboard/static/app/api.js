@@ -43,6 +43,7 @@ export function withQuery(path, query) {
 }
 
 export const encodeId = (id) => id.split("/").map(encodeURIComponent).join("/");
+export const nodePath = (id, suffix = "") => `/v1/nodes/${encodeURIComponent(id)}${suffix}`;
 export const projectPath = (name, suffix = "") => `/v1/projects/${encodeURIComponent(name)}${suffix}`;
 export const servicePath = (id, suffix = "") => `/v1/services/${encodeId(id)}${suffix}`;
 
@@ -97,6 +98,25 @@ const change = (method, path, fields) =>
 export const post = (path, fields) => change("POST", path, fields);
 export const put = (path, fields) => change("PUT", path, fields);
 export const remove = (path, query) => request("DELETE", withQuery(path, withRequestId(query)));
+
+/** Let the browser save `blob` as a file. The browser makes `name` a safe one. */
+export function saveFile(blob, name) {
+  const href = URL.createObjectURL(blob);
+  Object.assign(document.createElement("a"), { href, download: name }).click();
+  URL.revokeObjectURL(href);
+}
+
+/** Save a response as a file, once all of it has arrived. A plain link could not send the session. */
+export async function download(path, name) {
+  const response = await send("GET", path, { signal: new AbortController().signal });
+  const blob = await response.blob().catch(() => {
+    throw new ApiError(0, {
+      message: "the download was interrupted",
+      hint: "for a very large one, use `orca cp --at`",
+    });
+  });
+  saveFile(blob, name);
+}
 
 /** Yield the objects of a JSON lines response in batches, until it ends or `signal` aborts it. */
 export async function* streamLines(path, signal) {

@@ -3,7 +3,7 @@
 // Polling is used instead of streams because browsers allow only six connections to a node across all tabs, and because
 // `/v1/watch` resends every service up to ten times a second.
 
-import { get } from "./api.js";
+import { get, request } from "./api.js";
 import { listen, onScopeDispose, shallowReactive, watch } from "./vue.js";
 
 const SLOW_INTERVAL_MS = 10_000;
@@ -54,5 +54,27 @@ export function usePoll(path, intervalMs = 2000) {
     cancel();
     polls.delete(load);
   });
+  return state;
+}
+
+/** Like `usePoll`, for a response that takes long to compute: read it once, without a time limit, until `reload`. */
+export function useSlowRead(path) {
+  const state = shallowReactive({ data: null, error: null, reload });
+  let controller;
+
+  async function reload() {
+    controller?.abort();
+    controller = new AbortController();
+    const { signal } = controller;
+    Object.assign(state, { data: null, error: null });
+    const result = await request("GET", path(), { signal }).then(
+      (data) => ({ data }),
+      (error) => ({ error }),
+    );
+    if (!signal.aborted) Object.assign(state, result);
+  }
+
+  watch(path, reload, { immediate: true });
+  onScopeDispose(() => controller.abort());
   return state;
 }

@@ -102,9 +102,9 @@ export function errorBox(error) {
   return el(
     "div.notice.bad",
     { role: "alert" },
-    el("strong", withLocalTimes(capitalize(error.message))),
+    el("strong", nodeText(capitalize(error.message))),
     error.problems?.length > 0 && el("ul", error.problems.map(problem)),
-    error.hint && el("p", withCode(capitalize(error.hint))),
+    error.hint && el("p", nodeText(capitalize(error.hint))),
   );
 }
 

@@ -8,8 +8,8 @@ import { component, el, ref, shallowRef, watch } from "../app/vue.js";
 import { badge, button, card, empty, errorBox, notice, withCode } from "./basics.js";
 import { openDialog } from "./dialog.js";
 import { diff } from "./diff.js";
+import { newWarnings } from "./plan-dialog.js";
 
-export const JSON_TYPE = "application/json";
 const ACTIONS = {
   create: { label: "Create", tone: "good" },
   update: { label: "Change", tone: "warn" },
@@ -18,11 +18,10 @@ const ACTIONS = {
 };
 const EXAMPLE = '[[service]]\nname = "web"\nimage = "nginx:1.27"\nreplicas = 2\nport = 80\ndomain = "web.localhost"';
 
-function submit(path, { text, type, project, options }) {
-  return request("POST", withQuery(path, { ...options, project: type !== JSON_TYPE && project.trim() }), {
-    body: text,
-    type,
-  });
+/** The node finds out whether the text is TOML, Compose or JSON. */
+function submit(path, { text, project, prune, options }) {
+  const query = { ...options, project: project.trim(), prune };
+  return request("POST", withQuery(path, query), { body: text, type: "application/octet-stream" });
 }
 
 export function servicePlan({ service, action, fields, placements, replaces_copies, stops_first }) {
@@ -85,8 +84,21 @@ function harmNotices({ harms = [] }) {
   return harms.map(({ text }) => notice("bad", withCode(`This deploy ${text}`)));
 }
 
-/** The node rejects the deploy if it would no longer do what `plan` shows. */
-function confirmDeploy(source, plan, changes, afterDeploy) {
+/** The node rejects the deploy if it would no longer do what `plan` shows. `onConflict` then fetches the new plan. */
+function confirmDeploy({ source, plan, changes, afterDeploy, onConflict }) {
+  async function run() {
+    let reply;
+    try {
+      reply = await submit("/v1/deploys", { ...source, options: { ...source.options, plan: plan.digest } });
+    } catch (error) {
+      if (error.status === 409) onConflict();
+      throw error;
+    }
+    afterDeploy?.();
+    navigate(changes.length === 1 && changes[0].action !== "remove" ? serviceLink(changes[0].service) : "#/services");
+    return newWarnings(reply, plan);
+  }
+
   openDialog({
     title: `Deploy ${count(changes.length, "service")}?`,
     body: () => [
@@ -98,15 +110,11 @@ function confirmDeploy(source, plan, changes, afterDeploy) {
     ],
     confirm: "Deploy",
     done: "Deploy started",
-    run: async () => {
-      await submit("/v1/deploys", { ...source, options: { ...source.options, plan: plan.digest } });
-      afterDeploy?.();
-      navigate(changes.length === 1 && changes[0].action !== "remove" ? serviceLink(changes[0].service) : "#/services");
-    },
+    run,
   });
 }
 
-/** `draft` is reactive: `text`, its media `type`, a default `project`, and any further query `options`. */
+/** `draft` is reactive: `text`, the `project` to deploy to, whether to `prune`, and any further query `options`. */
 export const DeployForm = component(["draft", "toolbar", "afterDeploy"], (props) => {
   const { draft } = props;
   const result = shallowRef(null); // the `plan` or `error` for the current draft
@@ -147,12 +155,7 @@ export const DeployForm = component(["draft", "toolbar", "afterDeploy"], (props)
 
   function planCard() {
     const { plan, source, error } = result.value ?? {};
-    const isStale = error?.status === 409 && draft.options?.ticket > 0;
-    if (error)
-      return card("Plan", [
-        errorBox(error),
-        isStale && notice("info", "To start from the current spec, discard this edit and edit again."),
-      ]);
+    if (error) return card("Plan", errorBox(error));
     if (!plan)
       return card(
         "Plan",
@@ -170,11 +173,15 @@ export const DeployForm = component(["draft", "toolbar", "afterDeploy"], (props)
       el(
         "footer.pager",
         el("span.muted", `${count(changes.length, "service")} to change`),
-        button("Deploy", () => confirmDeploy(source, plan, changes, props.afterDeploy), {
-          role: "deployer",
-          kind: "primary",
-          disabled,
-        }),
+        button(
+          "Deploy",
+          () => confirmDeploy({ source, plan, changes, afterDeploy: props.afterDeploy, onConflict: preview }),
+          {
+            role: "deployer",
+            kind: "primary",
+            disabled,
+          },
+        ),
       ),
     ]);
   }

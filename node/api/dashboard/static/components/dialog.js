@@ -1,8 +1,8 @@
 // Modal dialogs that confirm an action, and the message that reports its success.
 
 import { refreshAll } from "../app/polling.js";
-import { component, el, h, onMounted, onScopeDispose, ref, shallowRef } from "../app/vue.js";
-import { errorBox } from "./basics.js";
+import { component, el, h, listen, onMounted, onScopeDispose, ref, shallowRef } from "../app/vue.js";
+import { errorBox, nodeText, notice } from "./basics.js";
 
 const TOAST_MS = 5000;
 const current = shallowRef(null);
@@ -17,11 +17,17 @@ export function showToast(message) {
 
 /**
  * Open a dialog with a `title` and a `body()`. With `run`, it has a `confirm` button that calls `run(formValues)` and
- * then shows the message `done`. If `run` fails, the dialog stays open and shows the error.
+ * then shows the message `done`. If `run` fails, the dialog stays open and shows the error. If it returns `warnings`,
+ * another dialog shows them.
  * While `firstStep()` returns `{ label, run, isBusy }`, that step takes the place of the confirmation.
  */
 export function openDialog(options) {
-  current.value = { ...options, key: Symbol() };
+  current.value = { ...options, key: Symbol(), page: location.hash };
+}
+
+function reportSuccess(message, warnings = []) {
+  if (warnings.length === 0) return showToast(message);
+  openDialog({ title: message, body: () => warnings.map((warning) => notice("warn", nodeText(warning))) });
 }
 
 export const field = (label, control) => el("label.field", el("span", label), control);
@@ -41,12 +47,13 @@ const Dialog = component(["options"], ({ options }) => {
     error.value = null;
     const step = options.firstStep?.();
     if (step) return step.run();
+    if (!options.run) return; // Enter in a field of a dialog that only shows something
 
     isBusy.value = true;
     try {
-      await options.run(Object.fromEntries(new FormData(event.target)));
+      const reply = await options.run(Object.fromEntries(new FormData(event.target)));
       close();
-      showToast(options.done);
+      reportSuccess(options.done, reply?.warnings);
     } catch (failure) {
       error.value = failure;
       if (!element.value) showToast(`Failed: ${failure.message}`); // the user closed the dialog while waiting
@@ -91,6 +98,10 @@ const Dialog = component(["options"], ({ options }) => {
 
 export const Overlays = component([], () => {
   onScopeDispose(() => (current.value = null));
+  // A dialog is about the page that opened it.
+  listen(window, "hashchange", () => {
+    if (current.value?.page !== location.hash) current.value = null;
+  });
   return () => [
     current.value && h(Dialog, { options: current.value, key: current.value.key }),
     el("div.toast", { role: "status", class: { shown: toast.value } }, toast.value),

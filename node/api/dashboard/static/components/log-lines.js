@@ -1,5 +1,6 @@
 // Log lines on screen and as a download.
 
+import { saveFile } from "../app/api.js";
 import { clockTime, dateTime, dayAndTime, replicaName, serviceName } from "../app/format.js";
 import { component, el } from "../app/vue.js";
 
@@ -35,7 +36,5 @@ export const LogLine = component(["line", "pattern", "isDetailed"], (props) => (
 
 export function downloadLines(name, lines) {
   const text = lines.map((line) => `${new Date(line.at_ms).toISOString()} ${source(line)} ${line.text}\n`);
-  const href = URL.createObjectURL(new Blob(text, { type: "text/plain" }));
-  Object.assign(document.createElement("a"), { href, download: `${name}.log` }).click();
-  URL.revokeObjectURL(href);
+  saveFile(new Blob(text, { type: "text/plain" }), `${name}.log`);
 }

@@ -19,7 +19,7 @@ function planText({ effect, columns, rows, lines, warnings }) {
 /**
  * Besides the options of `openDialog`:
  * - `form(choices)` renders the controls that edit a copy of `choices`, and `request(choices)` turns them into a request.
- * - `plan(request)` fetches its plan, which `details(plan)` may add to, and `apply(request)` carries it out.
+ * - `plan(request)` fetches its plan, to which `details(plan)` may add. `apply(request, formValues)` carries it out.
  * - With `asksFirst`, the plan waits until the user has filled in the form.
  */
 export function openPlanDialog({
@@ -48,9 +48,10 @@ export function openPlanDialog({
     shown.isLoading = false;
   }
 
-  async function run() {
+  async function run(formValues) {
     try {
-      await apply({ ...shown.request, plan: shown.plan.digest });
+      const reply = await apply({ ...shown.request, plan: shown.plan.digest }, formValues);
+      return newWarnings(reply, shown.plan.text);
     } catch (error) {
       // The cluster may have changed, so the next attempt needs a new plan and a new confirmation.
       shown.plan = null;
@@ -73,6 +74,14 @@ export function openPlanDialog({
   if (!asksFirst) loadPlan();
 }
 
+/** Return the warnings of a change that its `plan` has not shown already. */
+export function newWarnings(reply, plan) {
+  return { warnings: reply?.warnings?.filter((warning) => !plan.warnings.includes(warning)) };
+}
+
+/** The label of a control, with the CLI's flag for it, by which the node's errors and warnings name it. */
+export const withFlag = (label, flag) => [label, " ", el("code", flag)];
+
 /** An input that edits `choices[name]`. */
 export function choiceInput(choices, name, attributes) {
   return el("input", {
@@ -88,9 +97,9 @@ export function choiceCheckbox(choices, name, label) {
   return el("label.checkbox", el("input", { type: "checkbox", name, checked: choices[name], onChange }), label);
 }
 
-export function choiceSelect(choices, name, label, options) {
+export function choiceSelect(choices, name, label, options, flag) {
   return field(
-    label,
+    flag ? withFlag(label, flag) : label,
     select(label, options, choices[name], (value) => (choices[name] = value)),
   );
 }

@@ -7,7 +7,8 @@ import { el } from "../app/vue.js";
 import { badge, button, card, empty, muted, nodeText } from "./basics.js";
 import { servicePlan } from "./deploy-form.js";
 import { field } from "./dialog.js";
-import { choiceCheckbox, choiceInput, choiceSelect, openPlanDialog } from "./plan-dialog.js";
+import { choiceCheckbox, choiceInput, choiceSelect, openPlanDialog, withFlag } from "./plan-dialog.js";
+import { removeButton } from "./project-actions.js";
 
 const LIFETIMES_IN_HOURS = [
   ["1", "After an hour"],
@@ -20,7 +21,9 @@ const ALLOWANCES = { outgoing: "Allow outgoing connections", schedules: "Run sch
 
 function form(choices) {
   const name = choiceInput(choices, "name", { required: true, autocapitalize: "none" });
-  const allowances = Object.entries(ALLOWANCES).map(([allowance, label]) => choiceCheckbox(choices, allowance, label));
+  const allowances = Object.entries(ALLOWANCES).map(([allowance, label]) =>
+    choiceCheckbox(choices, allowance, withFlag(label, `--allow ${allowance}`)),
+  );
   return [
     el("div.columns", field("Name", name), choiceSelect(choices, "hours", "Delete", LIFETIMES_IN_HOURS)),
     el("div.row", choiceCheckbox(choices, "copies_secrets", "Copy the secrets"), allowances),
@@ -43,8 +46,9 @@ function confirmPreview(project, name, atMs) {
     plan: (request) => post(projectPath(project, "/previews/plan"), request),
     details: ({ deploy }) => el("details", el("summary", "Settings and placement"), deploy.services.map(servicePlan)),
     apply: async (request) => {
-      await post(projectPath(project, "/previews"), request);
+      const reply = await post(projectPath(project, "/previews"), request);
       navigate(projectLink(request.name));
+      return reply;
     },
     confirm: "Start preview",
     done: `Starting a preview of ${project}`,
@@ -57,8 +61,10 @@ export function previewButton(label, { project, preview_name, preview_obstacle }
   return button(label, () => confirmPreview(project.name, preview_name, atMs), options);
 }
 
-function previewItem({ name, condition, preview_text }) {
-  const title = el("div.row", el("a.name", { href: projectLink(name) }, name), badge(condition));
+function previewItem(project) {
+  const { name, condition, preview_text } = project;
+  const nameLink = el("a.name", { href: projectLink(name) }, name);
+  const title = el("div.row", nameLink, badge(condition), el("span.push", removeButton(project, "small caution")));
   return el("li", { key: name }, title, muted(nodeText(capitalize(preview_text))));
 }
 

@@ -2,10 +2,11 @@
 
 import { post, servicePath } from "../app/api.js";
 import { count } from "../app/format.js";
-import { navigate } from "../app/router.js";
+import { navigate, projectLink } from "../app/router.js";
 import { el } from "../app/vue.js";
 import { button } from "./basics.js";
 import { openDialog } from "./dialog.js";
+import { openPlanDialog } from "./plan-dialog.js";
 
 const ACTIONS = {
   restart: {
@@ -30,14 +31,19 @@ const names = (services) => el("p", el("strong", services.map(({ name }) => name
 /** Change each of `pending` and remove it from that set, so that another attempt repeats only the failures. */
 async function changeEach(pending, action, total) {
   const problems = [];
+  const warnings = [];
   for (const service of pending) {
     await post(servicePath(service.id, `/${action}`)).then(
-      () => pending.delete(service),
+      (reply) => {
+        pending.delete(service);
+        warnings.push(...(reply.warnings ?? []));
+      },
       ({ message, hint }) => problems.push({ key: service.name, message: hint ? `${message}; ${hint}` : message }),
     );
   }
   if (problems.length > 0)
     throw Object.assign(new Error(`cannot ${action} ${problems.length} of ${count(total, "service")}`), { problems });
+  return { warnings };
 }
 
 function actionButton(project, services, action) {
@@ -60,27 +66,31 @@ function actionButton(project, services, action) {
   });
 }
 
-function confirmRemove(project, services) {
-  openDialog({
-    title: `Remove project ${project}?`,
-    body: () => [
-      el("p", "All its services are removed, with their routes and revisions:"),
-      names(services),
-      el("p", "This cannot be undone. Volumes and secrets are kept."),
-    ],
-    confirm: "Remove",
-    done: `Removed project ${project}`,
-    isDestructive: true,
-    run: async () => {
-      await post("/v1/removals", { project });
-      navigate("#/projects");
+function confirmRemove({ name, preview }) {
+  openPlanDialog({
+    title: `Remove ${preview ? "preview" : "project"} ${name}?`,
+    choices: { project: name, deletes_preview: Boolean(preview) },
+    plan: (request) => post("/v1/removals/plan", request),
+    apply: async (request) => {
+      const reply = await post("/v1/removals", request);
+      if (location.hash === projectLink(name)) navigate("#/projects");
+      return reply;
     },
+    confirm: "Remove",
+    done: preview ? `Deleting preview ${name}` : `Removed project ${name}`,
+    isDestructive: true,
   });
 }
 
+export function removeButton(project, kind) {
+  const disabled = project.preview?.is_expired && "It is being deleted";
+  return button("Remove", () => confirmRemove(project), { role: "deployer", kind, disabled });
+}
+
+/** A preview without services still has data to remove. */
 export function projectActions(project, services) {
   return [
-    Object.keys(ACTIONS).map((action) => actionButton(project, services, action)),
-    button("Remove", () => confirmRemove(project, services), { role: "deployer", kind: "caution" }),
+    services.length > 0 && Object.keys(ACTIONS).map((action) => actionButton(project.name, services, action)),
+    (services.length > 0 || project.preview) && removeButton(project, "caution"),
   ];
 }

@@ -3,24 +3,46 @@
 import { post, projectPath } from "../app/api.js";
 import { instantOf, LOCAL_ZONE, zonedTime } from "../app/format.js";
 import { el } from "../app/vue.js";
+import { button } from "./basics.js";
 import { field, openDialog } from "./dialog.js";
-import { choiceCheckbox, choiceInput, choiceSelect, openPlanDialog } from "./plan-dialog.js";
+import { choiceCheckbox, choiceInput, choiceSelect, openPlanDialog, withFlag } from "./plan-dialog.js";
 
-const KEEP_NOTHING = { keeps_release: false, keeps_secrets: false, returns_secrets: false };
+const DEFAULTS = { keeps_release: false, keeps_secrets: false, returns_secrets: false, skip: "", source: "" };
+const SOURCES = [
+  ["", "Whatever is latest"],
+  ["snapshots", "Snapshots"],
+  ["repository", "Backups"],
+];
+const UNDOINGS = {
+  restore: { label: "Undo restore", done: "Undoing the restore of" },
+  undo: { label: "Redo", done: "Taking back the undo of" },
+  update: { label: "Undo update", done: "Undoing the update of" },
+};
 
-function keepOptions(choices) {
-  // The plan's warnings name the CLI's flags.
-  return el(
-    "div.row",
-    choiceCheckbox(choices, "keeps_release", ["Keep the code", el("code", "--keep-release")]),
-    choiceCheckbox(choices, "keeps_secrets", ["Keep new secrets", el("code", "--keep-secrets")]),
-    choiceCheckbox(choices, "returns_secrets", ["Use earlier secrets", el("code", "--earlier-secrets")]),
-  );
+function restoreOptions(choices) {
+  const skip = choiceInput(choices, "skip", { placeholder: "Comma-separated", autocomplete: "off" });
+  const hasFixedSource = choices.is_undo || choices.backup;
+  return [
+    el(
+      "div.row",
+      choiceCheckbox(choices, "keeps_release", withFlag("Keep the code", "--keep-release")),
+      choiceCheckbox(choices, "keeps_secrets", withFlag("Keep new secrets", "--keep-secrets")),
+      choiceCheckbox(choices, "returns_secrets", withFlag("Use earlier secrets", "--earlier-secrets")),
+    ),
+    el(
+      "div.columns",
+      field(withFlag("Volumes to leave as they are", "--skip"), skip),
+      !hasFixedSource && choiceSelect(choices, "source", "Take the data from", SOURCES, "--from"),
+    ),
+  ];
 }
+
+const requestOf = ({ skip, ...choices }) => ({ ...choices, skip: skip.split(/[\s,]+/).filter(Boolean) });
 
 function openRestore(project, options) {
   openPlanDialog({
-    form: keepOptions,
+    form: restoreOptions,
+    request: requestOf,
     plan: (request) => post(projectPath(project, "/restore/plan"), request),
     apply: (request) => post(projectPath(project, "/restore"), request),
     confirm: "Restore",
@@ -35,14 +57,14 @@ export function confirmRestoreOf(project, { at_ms, backup }) {
   const target = backup ? { backup } : { at_ms };
   openRestore(project, {
     title: `Restore ${project} to ${zonedTime(at_ms)}?`,
-    choices: { ...KEEP_NOTHING, ...target },
+    choices: { ...DEFAULTS, ...target },
   });
 }
 
 export function confirmRestoreBefore(project, deploy) {
   openRestore(project, {
     title: `Restore ${project} to before deploy ${deploy}?`,
-    choices: { ...KEEP_NOTHING, before_release: deploy },
+    choices: { ...DEFAULTS, before_release: deploy },
   });
 }
 
@@ -52,22 +74,24 @@ export function confirmRestoreToTime(project) {
   openRestore(project, {
     title: `Restore ${project} to a time`,
     asksFirst: true,
-    choices: { ...KEEP_NOTHING, time: "", zone: LOCAL_ZONE },
+    choices: { ...DEFAULTS, time: "", zone: LOCAL_ZONE },
     form: (choices) => [
       el("div.columns", field("Time", timeInput(choices)), choiceSelect(choices, "zone", "Time zone", zones)),
-      keepOptions(choices),
+      restoreOptions(choices),
     ],
-    request: ({ time, zone, ...kept }) => ({ ...kept, at_ms: instantOf(time, zone) }),
+    request: ({ time, zone, ...others }) => ({ ...requestOf(others), at_ms: instantOf(time, zone) }),
   });
 }
 
-export function confirmUndo(project) {
-  openRestore(project, {
-    title: `Undo the last restore of ${project}?`,
-    choices: { ...KEEP_NOTHING, is_undo: true },
-    confirm: "Undo restore",
-    done: `Undoing the restore of ${project}`,
-  });
+export function undoButton(project, { is_undo, is_update }) {
+  const { label, done } = UNDOINGS[(is_update && "update") || (is_undo && "undo") || "restore"];
+  const options = {
+    title: `${label}: bring back the replaced data of ${project}?`,
+    choices: { ...DEFAULTS, is_undo: true },
+    confirm: label,
+    done: `${done} ${project}`,
+  };
+  return button(label, () => openRestore(project, options), { role: "deployer", kind: "small" });
 }
 
 export function confirmCancel(project) {

@@ -7,8 +7,9 @@ import { usePoll } from "../app/polling.js";
 import { denial } from "../app/session.js";
 import { component, el, h } from "../app/vue.js";
 import { button, card, empty, exactTime, muted, nodeText, notice, time, withCode } from "./basics.js";
+import { browseFiles } from "./file-browser.js";
 import { previewButton } from "./preview-card.js";
-import { confirmCancel, confirmRestoreOf, confirmRestoreToTime, confirmUndo } from "./restore-actions.js";
+import { confirmCancel, confirmRestoreOf, confirmRestoreToTime, undoButton } from "./restore-actions.js";
 import { table } from "./table.js";
 
 const MINUTE_MS = 60_000;
@@ -58,15 +59,18 @@ const Timeline = component(["project", "points", "deploys"], (props) => () => {
 
 function pointTable(details, points) {
   const actions = (point) => [
+    button("Files", () => browseFiles(details.project.name, point), SMALL_ACTION),
     previewButton("Preview", details, point.at_ms),
     button("Restore", () => confirmRestoreOf(details.project.name, point), SMALL_ACTION),
   ];
   const columns = [
     {
       title: "Data of",
-      cell: (point) => [exactTime(point.at_ms), point.note && el("div.detail", capitalize(point.note))],
+      cell: (point) => [
+        exactTime(point.at_ms),
+        el("div.detail", time(point.at_ms), point.note && ` · ${capitalize(point.note)}`),
+      ],
     },
-    { title: "Age", kind: "number wide", cell: (point) => time(point.at_ms) },
     { title: "", kind: "number", cell: (point) => el("div.row.end", actions(point)) },
   ];
   return table(columns, points, null, { pageSize: 6, rowKey: pointKey });
@@ -112,21 +116,21 @@ export const RestoreCard = component(["details"], (props) => {
 /** The last restore, for as long as it runs or can be undone, or if it has failed. */
 export function restoreNotice({ project, restore, undo_until_ms }) {
   const isRunning = restore && restore.phase !== "done" && restore.phase !== "failed";
-  if (!(isRunning || undo_until_ms || restore?.failure)) return null;
+  if (!(isRunning || restore?.can_undo || restore?.failure)) return null;
 
-  const canUndo = !isRunning && undo_until_ms;
+  const canEnd = isRunning && restore.phase !== "reverting";
   const text = el(
     "div",
     el("p", nodeText(capitalize(withUserNames(restore.text)))),
-    canUndo && muted("The replaced data is kept until ", exactTime(undo_until_ms)),
+    restore.can_undo && muted("The replaced data is kept until ", exactTime(undo_until_ms)),
   );
   return notice(
     restore.failure ? "bad" : "info",
     el(
       "div.row.spread",
       text,
-      isRunning && button("End restore", () => confirmCancel(project), SMALL_ACTION),
-      canUndo && button("Undo restore", () => confirmUndo(project), SMALL_ACTION),
+      canEnd && button("End restore", () => confirmCancel(project), SMALL_ACTION),
+      restore.can_undo && undoButton(project, restore),
     ),
   );
 }

@@ -1,11 +1,12 @@
 // The dialogs that change a service.
 
-import { post, remove, servicePath } from "../app/api.js";
+import { get, post, servicePath, withQuery } from "../app/api.js";
 import { count, serviceName } from "../app/format.js";
 import { navigate } from "../app/router.js";
 import { el } from "../app/vue.js";
 import { button } from "./basics.js";
 import { field, openDialog } from "./dialog.js";
+import { choiceSelect, openPlanDialog } from "./plan-dialog.js";
 
 const ACTIONS = {
   restart: {
@@ -60,29 +61,34 @@ function confirmScale(service) {
 }
 
 /** Without `revision`, the node chooses the previous one. */
-export function confirmRollback(id, revision) {
-  const target = revision ? `revision ${revision}` : "the previous revision";
-  openDialog({
+export function confirmRollback({ id, earlier_revisions }, revision = "") {
+  const revisions = earlier_revisions.map((number) => [String(number), `Revision ${number}`]);
+  openPlanDialog({
     title: `Roll back ${serviceName(id)}?`,
-    body: () => el("p", `The spec of ${target} is deployed as a new revision. Data in volumes is not rolled back.`),
+    choices: { revision: String(revision) },
+    form: (choices) => choiceSelect(choices, "revision", "Return to", [["", "The previous one"], ...revisions], "--to"),
+    request: (choices) => ({ revision: Number(choices.revision) || null }),
+    plan: (request) => get(withQuery(servicePath(id, "/rollback/plan"), request)),
+    apply: (request) => post(servicePath(id, "/rollback"), request),
     confirm: "Roll back",
-    done: `Rolling back ${serviceName(id)} to ${target}`,
+    done: `Rolling back ${serviceName(id)}`,
     isDestructive: true,
-    run: () => post(servicePath(id, "/rollback"), { revision }),
   });
 }
 
-function confirmRemove(service) {
-  openDialog({
-    title: `Remove ${serviceName(service.id)}?`,
-    body: () => el("p", "Its replicas stop, and its routes and revisions are deleted. This cannot be undone."),
-    confirm: "Remove",
-    done: `Removed ${serviceName(service.id)}`,
-    isDestructive: true,
-    run: async () => {
-      await remove(servicePath(service.id));
+function confirmRemove({ id }) {
+  openPlanDialog({
+    title: `Remove ${serviceName(id)}?`,
+    choices: { services: [id] },
+    plan: (request) => post("/v1/removals/plan", request),
+    apply: async (request) => {
+      const reply = await post("/v1/removals", request);
       navigate("#/services");
+      return reply;
     },
+    confirm: "Remove",
+    done: `Removed ${serviceName(id)}`,
+    isDestructive: true,
   });
 }
 
@@ -95,7 +101,7 @@ export function serviceActions(service) {
       disabled: service.postgres && "Change postgres.standbys and deploy",
     }),
     actionButton(service, "restart"),
-    button("Roll back", () => confirmRollback(service.id), { role, disabled }),
+    button("Roll back", () => confirmRollback(service), { role, disabled }),
     actionButton(service, service.is_stopped ? "start" : "stop"),
     button("Remove", () => confirmRemove(service), { role, kind: "caution" }),
   ];

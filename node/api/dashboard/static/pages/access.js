@@ -78,7 +78,7 @@ function ruleTable({ rules = [] }) {
 
 function apiTokenTable({ tokens }) {
   const columns = [
-    { title: "Token", sort: (token) => token.name, cell: (token) => named(token.name) },
+    { title: "Token", sort: (token) => token.name, cell: (token) => named(token.name, `ID ${token.id}`) },
     { title: "Role", cell: rights },
     CREATED,
     { title: "Expires", kind: "wide", cell: expiry },

@@ -1,26 +1,26 @@
 // The audit log: who changed what, and what was denied.
 
 import { withQuery } from "../app/api.js";
-import { nodeName, withUserNames } from "../app/cluster.js";
 import { printable } from "../app/format.js";
 import { usePoll } from "../app/polling.js";
 import { route, setQuery } from "../app/router.js";
 import { denial } from "../app/session.js";
 import { component, el } from "../app/vue.js";
-import { badge, button, card, empty, exactTime, loaded, muted, pageHeader } from "../components/basics.js";
+import { badge, button, card, empty, exactTime, loaded, muted, nodeText, pageHeader } from "../components/basics.js";
 import { table } from "../components/table.js";
 
 const PAGE_RECORDS = 50;
 
-const actorName = (actor) => el("span", { title: actor }, printable(withUserNames(actor)) || "anonymous");
+const actorName = ({ actor, actor_name }) => el("span", { title: actor }, printable(actor_name));
 
-function actionCell({ action, count, result, subject, message, actor, at_ms }) {
+function actionCell(record) {
+  const { action, count, result, subject_name, message, at_ms } = record;
   const outcome = badge({ label: result, tone: result === "ok" ? "good" : "warn" });
   return [
     el("div.row", el("span.mono", action), count > 1 && muted(`${count} times`), outcome),
-    el("div", printable(nodeName(subject))),
+    el("div", nodeText(subject_name)),
     message && el("div.detail", printable(message)),
-    el("div.detail.narrow", actorName(actor), " · ", exactTime(at_ms)),
+    el("div.detail.narrow", actorName(record), " · ", exactTime(at_ms)),
   ];
 }
 
@@ -29,7 +29,7 @@ const COLUMNS = [
   {
     title: "Who",
     kind: "tight wide",
-    cell: ({ actor, origin }) => [actorName(actor), el("div.muted.small", printable(origin))],
+    cell: (record) => [actorName(record), el("div.muted.small", printable(record.origin))],
   },
   { title: "Time", kind: "number wide", cell: (record) => exactTime(record.at_ms) },
 ];
@@ -49,7 +49,9 @@ function filterField(name, label) {
 }
 
 function recordTable({ records }) {
-  return table(COLUMNS, records.toReversed(), empty("No matching records"), {
+  // Merged denials are recorded up to a minute after they happened.
+  const newestFirst = records.toReversed().sort((a, b) => b.at_ms - a.at_ms);
+  return table(COLUMNS, newestFirst, empty("No matching records"), {
     pageSize: PAGE_RECORDS,
     rowKey: (record) => record.index,
   });
@@ -59,14 +61,14 @@ export default component([], () => {
   if (denial("admin")) return () => [pageHeader({ title: "Audit log" }), card("", empty(denial("admin")))];
 
   const audit = usePoll(() => {
-    const { actor, subject, before } = route.query;
-    return withQuery("/v1/audit", { limit: PAGE_RECORDS, actor, subject, before });
+    const { actor, subject, action, before } = route.query;
+    return withQuery("/v1/audit", { limit: PAGE_RECORDS, actor, subject, action, before });
   }, 5000);
 
   return () => [
     pageHeader({
       title: "Audit log",
-      subtitle: "Changes and denied requests, newest first.",
+      subtitle: "Changes, failures and denied requests, newest first.",
       actions: [
         route.query.before && button("Latest", () => setQuery({ before: "" })),
         audit.data?.records.length === PAGE_RECORDS &&
@@ -74,7 +76,12 @@ export default component([], () => {
       ],
     }),
     card("", [
-      el("div.toolbar", filterField("actor", "Person or token"), filterField("subject", "Project or service")),
+      el(
+        "div.toolbar",
+        filterField("actor", "Person or token"),
+        filterField("subject", "Project, service, node or token"),
+        filterField("action", "Action or result"),
+      ),
       loaded(audit, recordTable),
     ]),
   ];

@@ -3,8 +3,8 @@
 import { bytes, capitalize, count, dateTime, duration, printable, serviceName } from "../app/format.js";
 import { refreshAll, usePoll } from "../app/polling.js";
 import { denial } from "../app/session.js";
-import { component, el, watch } from "../app/vue.js";
-import { backupActions } from "../components/backup-actions.js";
+import { component, el, h, watch } from "../app/vue.js";
+import { BackupProgress, backupActions } from "../components/backup-actions.js";
 import { badge, card, empty, facts, loaded, none, notice, pageHeader, time, withCode } from "../components/basics.js";
 import { table } from "../components/table.js";
 
@@ -22,7 +22,7 @@ function verdict({ failure, is_healthy, note }) {
 }
 
 const STORED_COLUMNS = [
-  { title: "Backup", kind: "mono", cell: (one) => one.id.slice(0, 8) },
+  { title: "Backup", kind: "mono", cell: (one) => one.id },
   { title: "Made", cell: (one) => dateTime(one.until_ms ?? one.made_at_ms) },
   {
     title: "Status",
@@ -112,7 +112,7 @@ function repositoryCards(repository, stored) {
     card(
       "Stored backups",
       loaded(stored, ({ backups }) => table(STORED_COLUMNS, backups, empty("No backups yet"))),
-      el("span.muted", withCode("To restore, use `orca restore`")),
+      el("span.muted", withCode("To restore one, open its project or run `orca restore PROJECT --at BACKUP`")),
     ),
   ];
 }
@@ -132,6 +132,7 @@ export default component([], () => {
     const files = [...reply.volumes, ...reply.backups];
     const setup = `Run ${reply.recipient ? "" : "`orca backup key --new`, then "}\`orca backup repository URL\``;
     return [
+      reply.repository && h(BackupProgress),
       problems(reply),
       reply.repository
         ? repositoryCards(reply.repository, stored)

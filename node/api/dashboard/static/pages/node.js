@@ -1,8 +1,8 @@
 // One node: its hardware, load and replicas, and cordoning and draining.
 
-import { post } from "../app/api.js";
+import { nodePath } from "../app/api.js";
 import { cluster, findNode, withUserNames } from "../app/cluster.js";
-import { bytes, capitalize, count, cpu, serviceName } from "../app/format.js";
+import { bytes, capitalize, cpu, serviceName } from "../app/format.js";
 import { nodeHealth } from "../app/health.js";
 import { linesOf, RANGES, rangeOf, seriesOf, UNITS, useSeries } from "../app/metrics.js";
 import { usePoll } from "../app/polling.js";
@@ -11,26 +11,25 @@ import { component, el, h } from "../app/vue.js";
 import { alertList } from "../components/alert-list.js";
 import {
   badge,
-  button,
   card,
   empty,
   facts,
   filterSelect,
   link,
   loaded,
+  nodeText,
   notice,
   pageHeader,
   tag,
   time,
 } from "../components/basics.js";
 import { chart } from "../components/chart.js";
-import { field, openDialog } from "../components/dialog.js";
+import { DiskCard } from "../components/disk-card.js";
+import { nodeActions } from "../components/node-actions.js";
 import { roleTag } from "../components/node-card.js";
 import { LossDetails } from "../components/node-loss.js";
 import { replicaTable } from "../components/replica-table.js";
 import { table } from "../components/table.js";
-
-const nodePath = (id, suffix = "") => `/v1/nodes/${encodeURIComponent(id)}${suffix}`;
 
 const CHARTS = [
   ["CPU", "node_cpu_share", UNITS.share],
@@ -69,38 +68,12 @@ const NodeCharts = component(["node"], (props) => {
   ];
 });
 
-function actions(node, care) {
-  const action = (label, path, text, done, { asksReason = false, isDestructive = false } = {}) => {
-    const options = {
-      title: `${label} ${node.name}?`,
-      body: () => [
-        text.map((line) => el("p", line)),
-        asksReason && field("Reason (optional)", el("input", { name: "reason" })),
-      ],
-      confirm: label,
-      done: `${done} ${node.name}`,
-      isDestructive,
-      run: (values) => post(nodePath(node.id, path), values),
-    };
-    return button(label, () => openDialog(options), { role: "admin", kind: isDestructive ? "caution" : "" });
-  };
-  const drainText = [
-    `No new replicas are placed here, and its ${count(node.replicas.length, "replica")} will move to other nodes.`,
-  ];
-  if (care?.volumes.length > 0) drainText.push(`Volumes do not move: ${care.volumes.join("; ")}`);
-  return [
-    node.availability === "active"
-      ? action("Cordon", "/cordon", ["Running replicas stay, but no new ones are placed here."], "Cordoned", {
-          asksReason: true,
-        })
-      : action("Make schedulable", "/undrain", ["New replicas can be placed here again."], "Scheduling resumed on"),
-    node.availability !== "draining" &&
-      action("Drain", "/drain", drainText, "Draining", { asksReason: true, isDestructive: true }),
-  ];
-}
-
 function drainNotice(care) {
-  const left = care.availability === "draining" ? care.left : [];
+  const replicas = care.availability === "draining" ? care.left : [];
+  const left = [
+    ...replicas.map(({ service, slot, reason }) => `${serviceName(service)}.${slot + 1}: ${reason}`),
+    ...care.volumes_left.map(({ volume, reason }) => `${volume}: ${reason}`),
+  ];
   return notice(
     "warn",
     el(
@@ -113,7 +86,7 @@ function drainNotice(care) {
     left.length > 0 &&
       el(
         "ul",
-        left.map((one) => el("li", `${serviceName(one.service)}.${one.slot + 1}: ${one.reason}`)),
+        left.map((text) => el("li", nodeText(text))),
       ),
   );
 }
@@ -156,13 +129,14 @@ export default component(["id"], (props) => {
         title: node.name,
         parent: { href: "#/nodes", label: "Nodes" },
         status: [badge(nodeHealth(node)), roleTag(node)],
-        actions: actions(node, care.data),
+        actions: nodeActions(node),
       }),
       alerts.length > 0 && card("", alertList(alerts)),
       care.data && care.data.availability !== "active" && drainNotice(care.data),
       details(node, care.data),
       node.facts?.gpus.length > 0 && card("GPUs", table(GPU_COLUMNS, node.facts.gpus)),
       card("Replicas", replicaTable(node.replicas)),
+      hasAllProjects() && h(DiskCard, { id: node.id }),
       h(LossDetails, { id: node.id }),
       hasAllProjects() && h(NodeCharts, { node }),
     ];

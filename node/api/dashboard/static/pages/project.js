@@ -19,18 +19,15 @@ import { byUrgency, serviceTable } from "../components/service-table.js";
 import { updateCard } from "../components/update-card.js";
 import { VolumeTable } from "../components/volume-table.js";
 
-function header({ name, condition, protection, counts }, services) {
+function header(project, services) {
+  const { name, condition, protection, counts } = project;
+  const withRuns = services.flatMap((service) => [service, ...service.runs]);
   return pageHeader({
     title: name,
     parent: { href: "#/projects", label: "Projects" },
     status: [badge(condition), protection && protection.tone !== "muted" && badge(protection)],
     subtitle: `${counts.text} · ${counts.ready} of ${count(counts.replicas, "replica")} ready`,
-    actions:
-      services.length > 0 &&
-      projectActions(
-        name,
-        services.flatMap((service) => [service, ...service.runs]),
-      ),
+    actions: projectActions(project, withRuns),
   });
 }
 
@@ -39,6 +36,7 @@ export default component(["id"], ({ id: project }) => {
   const restore = usePoll(() => projectPath(project, "/restore"));
   const updates = usePoll(() => withQuery("/v1/updates", { project }));
   const secrets = usePoll(() => "/v1/secrets", 5000);
+  const volumes = usePoll(() => details.error?.status === 404 && withQuery("/v1/volumes", { project }), 5000);
   const isOwn = (id) => id.startsWith(`${project}/`);
   const ownSecrets = (reply) => reply.secrets.filter(({ id, users = [] }) => [id, ...users].some(isOwn));
 
@@ -80,14 +78,20 @@ export default component(["id"], ({ id: project }) => {
     ];
   }
 
-  return () => {
-    if (details.error?.status === 403)
-      return empty(`No access to project ${project}`, link("#/projects", "View your projects"));
-    if (details.error?.status !== 404) return loaded(cluster.status, () => loaded(details, content));
-    // Secrets can be set before the first deploy, and volumes outlive the last service.
+  /** Secrets can be set before the first deploy, and volumes outlive the last service. */
+  function withoutServices() {
+    if (ownSecrets(secrets.data).length === 0 && volumes.data.volumes.length === 0)
+      return empty(`Project ${project} not found`, link("#/projects", "View all projects"));
     return [
       pageHeader({ title: project, parent: { href: "#/projects", label: "Projects" }, subtitle: "No services" }),
       volumesAndSecrets(),
     ];
+  }
+
+  return () => {
+    if (details.error?.status === 403)
+      return empty(`No access to project ${project}`, link("#/projects", "View your projects"));
+    if (details.error?.status === 404) return loaded(secrets, () => loaded(volumes, withoutServices));
+    return loaded(cluster.status, () => loaded(details, content));
   };
 });

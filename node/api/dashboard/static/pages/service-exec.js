@@ -4,7 +4,7 @@ import { openSocket, withQuery } from "../app/api.js";
 import { capitalize, replicaName } from "../app/format.js";
 import { route, setQuery } from "../app/router.js";
 import { denial } from "../app/session.js";
-import { component, el, onScopeDispose, ref, shallowRef } from "../app/vue.js";
+import { component, el, onScopeDispose, ref, shallowRef, watch } from "../app/vue.js";
 import { button, card, empty, select } from "../components/basics.js";
 import { canExec } from "../components/replica-table.js";
 
@@ -18,9 +18,27 @@ export const ExecTab = component(["service", "spec"], (props) => {
   const command = ref("sh");
   const status = ref("Not connected");
   const socket = shallowRef(null);
+  const connected = shallowRef(null); // the replica that `socket` leads to
   const terminal = shallowRef(null);
   const send = (message) => socket.value?.readyState === WebSocket.OPEN && socket.value.send(message);
   onScopeDispose(() => socket.value?.close());
+
+  function disconnect(reason) {
+    // Late output or the end of this socket must not reach the next session.
+    Object.assign(socket.value, { onopen: null, onmessage: null, onclose: null }).close();
+    socket.value = null;
+    status.value = reason;
+  }
+
+  // The command is not started again by itself, because it may be one that must run only once.
+  watch(
+    () => route.query.replica,
+    (chosen) => {
+      if (!socket.value || chosen === connected.value.id) return;
+      disconnect(`Disconnected from ${replicaName(connected.value)}`);
+      terminal.value.reset();
+    },
+  );
 
   function onFrameLoad({ target }) {
     terminal.value = target.contentWindow.openTerminal?.({
@@ -41,6 +59,8 @@ export const ExecTab = component(["service", "spec"], (props) => {
     const opened = openSocket(withQuery(`/v1/allocations/${encodeURIComponent(replica.id)}/exec`, query));
     let ending = "The node refused the connection or is unreachable";
     socket.value = opened;
+    connected.value = replica;
+    setQuery({ replica: replica.id });
     status.value = "Connecting…";
     terminal.value.reset();
     opened.onopen = () => {
@@ -64,6 +84,7 @@ export const ExecTab = component(["service", "spec"], (props) => {
     if (props.service.runtime === "wasm")
       return card("", empty("Exec is not available", "WebAssembly replicas have no shell."));
     const replicas = props.service.allocations.filter(canExec);
+    if (socket.value && !replicas.some(({ id }) => id === connected.value.id)) replicas.push(connected.value);
     const chosen = replicas.find(({ id }) => id === route.query.replica) ?? replicas[0];
     const disabled =
       (!chosen && "No replica is running") ||
@@ -83,7 +104,7 @@ export const ExecTab = component(["service", "spec"], (props) => {
           onKeydown: (event) => event.key === "Enter" && !disabled && !socket.value && connect(chosen),
         }),
         socket.value
-          ? button("Disconnect", () => socket.value.close())
+          ? button("Disconnect", () => disconnect("Disconnected"))
           : button("Connect", () => connect(chosen), { kind: "primary", disabled }),
       ),
       el("iframe.terminal", { src: "/ui/terminal/frame.html", title: "Terminal", onLoad: onFrameLoad }),

@@ -10,7 +10,7 @@ import { diff } from "../components/diff.js";
 import { confirmRollback } from "../components/service-actions.js";
 
 function revisionCard(service, { revision, is_current, created_at_ms, cause, author, fields, workload }) {
-  const rollback = () => confirmRollback(service.id, revision);
+  const rollback = () => confirmRollback(service, revision);
   return el(
     "section.card",
     { key: revision },

@@ -14,16 +14,15 @@ watch(
   () => drafts.clear(),
 );
 
-/** The ticket comes first, so that the cluster rejects the edit if any deploy is newer than its text. */
+/** The cluster rejects the edit after any new `revision`. The ticket comes first, and also covers a stop. */
 async function beginEdit(id) {
   const { ticket } = await request("POST", "/v1/deploy-tickets");
-  const { text, media_type, revision } = await get(servicePath(id, "/export?consistency=linearizable"));
+  const { text, revision } = await get(servicePath(id, "/export?consistency=linearizable"));
   drafts.set(id, {
     text,
-    type: media_type,
     project: id.split("/")[0],
     revision,
-    options: { ticket, keep_images: true },
+    options: { ticket, service: id, revision, keep_images: true },
   });
 }
 
@@ -38,7 +37,7 @@ function editor(service, draft) {
     service.revision > draft.revision &&
       notice(
         "warn",
-        `The service is now at revision ${service.revision}. Discard this edit and start again to keep that change.`,
+        `The service is now at revision ${service.revision}. This edit would undo that, so copy your changes and discard it.`,
       ),
     service.is_stopped && notice("warn", "This service is stopped. Deploying starts it."),
     h(DeployForm, { draft, toolbar, afterDeploy: discard }),
