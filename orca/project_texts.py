@@ -55,7 +55,7 @@ def _restored_code(plan: RestorePlan) -> Iterator[str]:
 
 def restore_status_text(status: RestoreStatus) -> str:
     """Say to which time a restore returns, who began it, and how far it is."""
-    action = "undo, back" if status.is_undo else "restore"
+    action = "undo back" if status.is_undo else "restore"
     if status.sources:
         # Volumes that come from backups each have their own time.
         oldest = format_time(min(source.at_ms for source in status.sources))
