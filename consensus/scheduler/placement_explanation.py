@@ -169,7 +169,7 @@ def _explain_no_taker(situation: SchedulingContext, record: ServiceRecord, one: 
         is_primary = one.node == group.owner
         return f"it stops once {'a standby has taken over' if is_primary else 'another standby has every commit'}"
     if failover_group_of(situation.state, [volume.id for volume in local_volumes(record.spec, one.slot)]) is not None:
-        return "it moves when its project switches over to a standby"
+        return "it can move only if its project switches over to a standby"
     node = situation.state.nodes.get(one.node)
     if node is None or node.drain is None or not pinned_volumes(record.spec, one.slot):
         return reason

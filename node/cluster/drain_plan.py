@@ -38,7 +38,7 @@ def drain_plan(forecast: Forecast, command: DrainNode) -> ActionPlan:
         volumes += volumes_left(situation, node)
     leaving = sum(replica.id not in staying for replica in replicas)
     text = PlanText(
-        effect=f"keeps new replicas off {node_name(situation, node)}; {leaving} of its {len(replicas)} can leave now",
+        effect=f"cordons {node_name(situation, node)}; {leaving} of its {len(replicas)} replicas can leave now",
         columns=("Replica", "Outcome"),
         rows=tuple(rows),
         lines=tuple(f"{volume.volume}: {volume.reason}" for volume in volumes if not volume.is_stuck),

@@ -86,8 +86,7 @@ class Findings:
     def note_unset(self, line: int, name: str, *, file: str = "") -> None:
         """Record that the file uses a variable that has no value."""
         if self._requires_variables:
-            allowed = f"its value, ${{secrets.NAME}}, or ${{{name}:-}} for an empty string"
-            self.refuse(line, "", f"variable {shown(name)} is not set", allowed, file=file)
+            self.refuse(line, "", f"variable {shown(name)} is not set", "its value, or ${secrets.NAME}", file=file)
         else:
             self.ignore(line, "", f"variable {shown(name)} is not set; using an empty string", file=file)
 

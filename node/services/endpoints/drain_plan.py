@@ -49,6 +49,9 @@ class DrainPlanEndpoints:
 
         listed = await self.queries.services()
         warnings = [*plan.text.warnings, *move_warnings(listed.failover, listed.services, [node])]
+        for view in listed.failover:
+            if view.is_history_only and view.owner == node:
+                warnings.append(f"if {view.project} moves, its earlier snapshots do not, and are deleted")
         with suppress(NotAvailableError):  # the drain itself reports a lost quorum
             warnings += stopped_write_warnings(await self.predict_loss(node, call.caller))
         return replace(plan, text=replace(plan.text, warnings=tuple(warnings)))

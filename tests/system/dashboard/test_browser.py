@@ -606,7 +606,7 @@ class TestLifeOfAProject:
 
     def test_node_denies_every_action_to_a_viewer_and_to_the_token_of_another_project(self, bed, shop, page):
         open_shop(page, "viewer")
-        for label in ("Undo restore", "Roll back", "Restore to a time", "Switch over", "Start a preview", "Run now"):
+        for label in ("Redo", "Roll back", "Restore to a time", "Switch over", "Start a preview", "Run now"):
             page.see("button:disabled", label)
         page.driver.execute_script(
             "const undo = document.querySelector('.notice button'); undo.disabled = false; undo.click()"

@@ -15,7 +15,7 @@ from tests.support.hosts.cluster import running_cluster, wait_for
 from tests.support.hosts.engines import current_docker
 from tests.system.dashboard.team_browser import URL, in_another_tab, sign_in_as, team_browser
 
-pytestmark = [pytest.mark.steps, pytest.mark.browser]
+pytestmark = [pytest.mark.steps, pytest.mark.medium, pytest.mark.browser]
 
 HOSTILE_NAME = '<img src=x> "a" & b%2F.html'
 SIDECARS = """
@@ -255,29 +255,30 @@ def test_restore_that_was_ended_offers_no_undo_of_an_earlier_one(cluster, blog, 
     assert "so this undoes the restore of" in cluster.orca("restore", "blog", "--undo", "--dry-run").err
 
 
-def test_removed_preview_is_gone_with_its_data_and_frees_its_name(cluster, blog, page):
+@pytest.mark.parametrize("is_taken_down", [False, pytest.param(True, marks=pytest.mark.long)])
+def test_removed_preview_is_gone_with_its_data_and_frees_its_name(cluster, blog, page, is_taken_down):
     (host,) = cluster.hosts
-    for is_taken_down in (False, True):
-        page.go("/projects/blog")
-        page.click("Start a preview")
-        page.type("dialog [name=name]", "trial\n")
-        page.confirm("Start preview")
-        page.see("h1", "trial")
-        wait_for(lambda: host.get("/v1/projects/trial")["project"]["preview"]["has_data"], "the preview has its data")
-        if is_taken_down:
-            cluster.orca("down", "trial", "--yes")
+    page.go("/projects/blog")
+    page.click("Start a preview")
+    page.type("dialog [name=name]", "trial\n")
+    page.confirm("Start preview")
+    page.see("h1", "trial")
+    wait_for(lambda: host.get("/v1/projects/trial")["project"]["preview"]["has_data"], "the preview has its data")
+    if is_taken_down:
+        cluster.orca("down", "trial", "--yes")
 
-        page.click("Remove")
-        page.see(".action-plan", "volume trial/db is deleted", "leaves blog as it is")
-        page.confirm("Remove")
-        page.see("h1", "Projects")
-        page.wait(lambda: page.texts("main a.name") == ["blog"], "only the blog is listed")
-        wait_for(lambda: not host.get("/v1/volumes?project=trial&sizes=true")["volumes"], "the volumes are deleted")
-        page.go("/projects/trial")
-        page.see(".empty", "Project trial not found")
+    page.click("Remove")
+    page.see(".action-plan", "volume trial/db is deleted", "leaves blog as it is")
+    page.confirm("Remove")
+    page.see("h1", "Projects")
+    page.wait(lambda: page.texts("main a.name") == ["blog"], "only the blog is listed")
+    wait_for(lambda: not host.get("/v1/volumes?project=trial&sizes=true")["volumes"], "the volumes are deleted")
+    page.go("/projects/trial")
+    page.see(".empty", "Project trial not found")
     expect_posts(blog, "first", "second", "third")
 
 
+@pytest.mark.long
 def test_backup_shows_its_progress_and_an_id_that_restores(cluster, page):
     (host,) = cluster.hosts
     host.path("/backups").mkdir()
@@ -303,13 +304,16 @@ def test_backup_shows_its_progress_and_an_id_that_restores(cluster, page):
     page.click("Back up", within="dialog")
     page.see("dialog [role=alert]", "Backup failed")
     page.confirm("Cancel")
+    page.go("/audit?action=create_backup")
+    page.see("tbody tr", "ok", f"backup {backup}")
+    page.see("tbody tr", "not_available", "backup failed")
 
 
 def test_node_shows_what_uses_its_disk_and_its_drain_promises_no_move(page):
     page.go("/nodes/n1")
     page.see(".card", "Disk use", "in use on the disk of", "blog/db", "Images")
     page.click("Drain")
-    plan = page.see(".action-plan", "blog/db.1", "stays for now", "0 of its 2 can leave now")
+    plan = page.see(".action-plan", "blog/db.1", "stays for now", "0 of its 2 replicas can leave now")
     assert "moves to" not in plan
 
     page.driver.back()
@@ -348,11 +352,11 @@ def test_audit_log_is_filtered_by_the_names_that_it_shows(cluster, page):
     for query, expected in (
         ("subject=deploy-bot", ("revoke_api_token", "token deploy-bot")),
         ("subject=n1&actor=root", ("cordon_node", "n1", "root")),
-        ("action=create_backup", ("create_backup", "backup failed")),
+        ("action=invalid_request&subject=ci", ("create_api_token", "token ci")),
     ):
         page.go(f"/audit?{query}")
         page.see("tbody tr", *expected)
-        page.wait(lambda: len(page.texts("tbody tr")) == 2, f"two records match {query}")
+        assert all(expected[-1] in row for row in page.texts("tbody tr"))
 
 
 def test_viewer_gets_neither_files_nor_stored_variables(cluster, blog, page):

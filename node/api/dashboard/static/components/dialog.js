@@ -40,6 +40,7 @@ const Dialog = component(["options"], ({ options }) => {
   const onClose = () => {
     if (current.value === options) current.value = null;
   };
+  const canCancel = () => options.run && !isBusy.value; // closing does not stop what has been sent
   onMounted(() => element.value.showModal());
 
   async function onSubmit(event) {
@@ -89,7 +90,7 @@ const Dialog = component(["options"], ({ options }) => {
         error.value && errorBox(error.value),
         el(
           "footer.row",
-          el("button.button", { type: "button", onClick: close }, options.run ? "Cancel" : "Close"),
+          el("button.button", { type: "button", onClick: close }, canCancel() ? "Cancel" : "Close"),
           options.run && submitButton(),
         ),
       ),
