@@ -273,7 +273,8 @@ class RestorePlanner:
 
         hint = f"`orca restore {project} --list` and `orca backup ls` show what there is"
         if deletion is not None and deletion.at_ms < at_ms:
-            hint = f"volumes were deleted before then; a restore to {exact_time(deletion.at_ms)} has their last data"
+            command = f"orca restore {project} --at {exact_time(deletion.at_ms)}"
+            hint = f"volumes were deleted before then; `{command}` selects their last data"
         elif any(volume not in self._state.volumes for volume in missing):
             hint += "; a volume that was removed can get a backup only after a deploy has created it again"
         elif advice := _protection_advice(self._state, project, missing):

@@ -60,6 +60,8 @@ def test_only_harmless_routes_are_public_and_every_write_has_an_audit_name() -> 
         "GET /v1/sso/authorization",
         "GET /v1/sso/options",
         "POST /v1/sso/session",
+        "GET /ui/manual",
+        "GET /ui/manual/",
         "GET /ui/manual/css/{folder}/{file}",
         "GET /ui/manual/{folder}/{file}",
         "GET /ui/{folder}/{file}",
@@ -71,8 +73,14 @@ def test_only_harmless_routes_are_public_and_every_write_has_an_audit_name() -> 
         "POST /v1/sso/session",
         "DELETE /v1/sso/session",
     }
+    questions = {
+        "POST /v1/plan",
+        "POST /v1/removals/plan",
+        "POST /v1/projects/{project}/directories",
+        "POST /v1/build-contexts",
+    }
     for key, rule in RULES.items():
-        is_question = key in {"POST /v1/plan", "POST /v1/projects/{project}/directories", "POST /v1/build-contexts"}
+        is_question = key in questions
         is_change = key.split()[0] not in {"GET", "HEAD"} and not is_question
         # Git asks `info/refs` whether it may push, and goes no further when it may not.
         tells_of_itself = (
@@ -115,6 +123,7 @@ def wishes_about(project: str, name: str) -> dict[str, dict[str, object]]:
         "PUT /v1/channels/{channel}": {"address": "json://127.0.0.1/x"},
         "POST /v1/build-contexts": {"tag": f"{project}-x", "project": project, "stamps": ""},
         "POST /v1/removals": {"services": [f"{project}/{name}"]},
+        "POST /v1/removals/plan": {"services": [f"{project}/{name}"]},
         "POST /v1/silences": {"reason": "x", "ttl_s": 60, "service": f"{project}/{name}"},
         "PUT /v1/registries/{registry}": {"project": project, "credentials": {"username": "u", "password": "p"}},
         "PUT /v1/webhooks/{webhook}": {"project": project, **source},

@@ -257,6 +257,7 @@ OF_SERVICES: list[Drawn] = [
         services=st.lists(SERVICES, max_size=2).map(tuple),
         project=st.none() | SERVICES.map(lambda one: one.partition("/")[0]),
         plain_volumes=st.booleans(),
+        deletes_preview=st.booleans(),
         **STAMP,
     ),
     st.builds(

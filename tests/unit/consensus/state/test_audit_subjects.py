@@ -1,4 +1,4 @@
-"""The audit log says which data a restore or a preview used."""
+"""The audit log names a token, and says which data a restore or a preview used."""
 
 from datetime import UTC, datetime
 
@@ -6,12 +6,14 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
+from consensus.state.apply import apply
 from consensus.state.cluster import ClusterState, Outcome
-from consensus.state.commands import PutServices, SpecEntry
+from consensus.state.commands import CreateApiToken, PutServices, RevokeApiToken, SpecEntry
 from consensus.state.commands.previews import PreviewEntry
 from consensus.state.commands.restores import RestoreProject
 from consensus.state.handlers.audit import record_audit
 from orca.model.restore import SourceKind, VolumeSource
+from orca.model.roles_and_ca_states import ApiRole
 from tests.support.consensus.desired_state import make_spec
 
 STAMP = {"request_id": "r", "at_ms": 1, "actor": "sso:dev"}
@@ -60,3 +62,17 @@ def test_subject_names_the_data_once_every_node_does(command, expected):
 def test_time_agrees_with_the_calendar(days):
     at_s = days * 86_401
     assert subject(restore(at_s)).endswith(f"{datetime.fromtimestamp(at_s, UTC):%Y-%m-%dT%H:%M:%SZ}")
+
+
+@pytest.mark.parametrize(("schema", "expected"), [(7, "token abcd"), (8, "token ci (abcd)")])
+def test_token_is_named_once_every_node_does(schema, expected):
+    state = ClusterState(schema=schema)
+    apply(
+        state,
+        1,
+        CreateApiToken(
+            **STAMP | {"actor": "unix:0"}, token="abcd", name="ci", secret_hash=bytes(32), role=ApiRole.VIEWER
+        ),
+    )
+    apply(state, 2, RevokeApiToken(**STAMP | {"request_id": "s"}, token="abcd"))
+    assert [(record.result, record.subject) for record in state.audit.values()] == [("ok", expected)] * 2

@@ -93,6 +93,7 @@ async def test_actions_and_denials_are_logged_with_actor_and_origin(
     ]
     await trio.sleep(WINDOW_S * 1.5)
     assert [one.count for one in log.commands] == [1, 1, 5]
+    assert log.commands[2].at_ms == log.commands[1].at_ms, "merged denials have the time at which they happened"
 
 
 async def test_audit_waits_for_a_leader_and_records_nothing_twice(

@@ -39,8 +39,8 @@ class Snapshot:
 
         self.files = SnapshotFiles(ask, lambda *_: directory)
 
-    def read(self, path):
-        return self.files.read(GROUP, at(path), "snapshot-1-1")
+    def read(self, path, *, is_raw=False):
+        return self.files.read(GROUP, at(path), "snapshot-1-1", is_raw=is_raw)
 
     async def listing(self, path):
         return await self.files.listing(GROUP, at(path), "snapshot-1-1")
@@ -53,8 +53,8 @@ class Backup:
     def members(self, path, *, keeps_links):
         return select_members(lambda: iter([self.tar]), at(path), keeps_links=keeps_links)
 
-    def read(self, path):
-        return stream_of(self.members(path, keeps_links=True), is_raw=False)
+    def read(self, path, *, is_raw=False):
+        return stream_of(self.members(path, keeps_links=True), is_raw=is_raw)
 
     async def listing(self, path):
         return listing_of(member for member, _ in self.members(path, keeps_links=False))
@@ -95,6 +95,15 @@ async def test_copy_equals_the_original_also_if_its_hard_links_lead_outside(sour
     copy = await copied(source, path, tmp_path / "copy")
     assert [one.name for one in copy.iterdir()] == [original.name]
     await trio.run_process(["diff", "-r", "--no-dereference", original, copy / original.name])
+
+
+async def test_raw_download_has_the_content_of_a_file_and_follows_no_link(source):
+    async with source.read("docs/two", is_raw=True) as chunks:
+        assert b"".join([chunk async for chunk in chunks]) == b"shared"
+    for path in ("docs", "docs/outside", "docs/outside/host-file"):
+        with pytest.raises(InvalidRequestError):
+            async with source.read(path, is_raw=True):
+                pass
 
 
 async def test_listing_has_only_the_direct_children_with_their_sizes(source):

@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from consensus.state.commands import AcquireLease, LeaseRef, ReleaseLeases
-from orca.errors import InvalidRequestError, NotFoundError
+from orca.errors import ConflictError, InvalidRequestError, NotFoundError
 from orca.model.ids import ServiceId, singleton_lease
 from orca.model.node import NodeAvailability
 from orca.model.placement_and_drain_view import CordonRequest, DrainRequest, LabelRequest, UndrainRequest
@@ -44,6 +44,23 @@ async def test_drain_shows_remaining_replicas_and_blockers_until_done() -> None:
     assert world.node_admin.describe("n-b").left == ()
     reply = await world.node_admin.undrain("b", UndrainRequest(), by=ANN)
     assert (reply.availability, reply.by) == (NodeAvailability.ACTIVE, "")
+
+
+async def test_drain_plan_says_what_moves_and_is_rejected_once_it_cannot() -> None:
+    world = serving()
+    plan = await world.node_admin.plan_drain("b", DrainRequest(), by=ANN)
+    ((_, outcome),) = plan.text.rows
+    assert outcome.startswith("moves to ")
+    assert world.node_admin.describe("b").availability is NodeAvailability.ACTIVE
+
+    for node in world.nodes:
+        if node.name != "b":
+            await world.node_admin.cordon(node.name, CordonRequest(), by=ANN)
+    ((_, outcome),) = (await world.node_admin.plan_drain("b", DrainRequest(), by=ANN)).text.rows
+    assert outcome.startswith("stays for now")
+    with pytest.raises(ConflictError):
+        await world.node_admin.drain("b", DrainRequest(plan=plan.digest), by=ANN)
+    assert world.node_admin.describe("b").availability is NodeAvailability.ACTIVE
 
 
 async def test_blocked_drain_reports_its_blocker() -> None:

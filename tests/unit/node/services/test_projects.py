@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from consensus.state.commands import RestartService
-from consensus.state.commands.services_and_plans import RollbackProject
+from consensus.state.commands.services_and_plans import RemoveServices, RollbackProject
 from consensus.state.snapshot import encode_snapshot
 from node.app_data.endpoints.switchover import switchover_plan
 from node.cluster.secrets.spec_credentials import SpecCredentials
@@ -15,6 +15,7 @@ from node.services.previews.cloning import ProjectCloner
 from node.services.previews.preparation import prepare_deploy
 from node.services.projects.rollback_plan import rollback_plan
 from node.services.projects.views import project_reply
+from node.services.removal_plan import removal_plan
 from node.services.views import service_view
 from orca.errors import ConflictError, NotFoundError
 from orca.model.allocation import Phase
@@ -24,6 +25,7 @@ from orca.model.core_api_view import RolloutState, ServicesReply
 from orca.model.job_derivation import one_off_of
 from orca.model.postgres import SwitchoverRequest
 from orca.model.project_view import PreviewRequest
+from orca.model.removal import RemovalRequest
 from orca.model.spec import OverlapPolicy
 from orca.model.storage import volumes_of
 from orca.specs.text_loader import load_text
@@ -98,6 +100,21 @@ def test_rollback_plan_changes_nothing_and_says_what_the_rollback_then_does():
     assert plan_of(world, 5).text.lines[-1] == "shop/cache starts again"
     with pytest.raises(ConflictError):
         plan_of(world, 4)
+
+
+def test_removal_plan_changes_nothing_and_is_outdated_by_a_new_service():
+    world = released()
+
+    def plan():
+        command = RemoveServices(request_id="plan", at_ms=world.at_ms, actor="test", project="shop")
+        return removal_plan(world.state, RemovalRequest(project="shop"), command, ())
+
+    before = encode_snapshot(world.state)
+    earlier = plan()
+    assert encode_snapshot(world.state) == before
+    assert "shop/web is removed" in earlier.text.lines
+    deploy(world, app("cache", ""))
+    assert plan().digest != earlier.digest
 
 
 def test_switchover_plan_is_bound_to_its_target():

@@ -103,7 +103,7 @@ async def test_a_time_after_the_removal_is_told_the_time_before_it():
     world.absent = {"data", "db"}
     with pytest.raises(NotFoundError) as raised:
         await world.plan_restore(at_ms=world.at_ms)
-    assert "volumes were deleted before then; `--at " in raised.value.hint
+    assert "volumes were deleted before then; `orca restore shop --at " in raised.value.hint
 
 
 @pytest.mark.parametrize("others", [(), (app("db", "db"),)], ids=["whole project", "one service"])
