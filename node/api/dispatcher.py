@@ -1,7 +1,8 @@
 """Dispatch a request to its handler."""
 
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from functools import partial
 from typing import Any, Final
 
@@ -139,6 +140,9 @@ class Dispatcher:
             raise
         if route.permission.is_audited_here and not caller.is_relayed and not _is_error_response(reply):
             self._trail.record_action(caller, route.permission.action, call.subject, call.failure)
+            if isinstance(reply, StreamResponse):
+                on_failure = partial(self._audit_rejection, rule, caller, call.subject)
+                reply = msgspec.structs.replace(reply, content=_reporting_failure(reply.content, on_failure))
         if isinstance(reply, StreamResponse) and caller.is_revocable:
             return until_revoked(reply, call.standing, route.encode_error)
         return reply
@@ -176,6 +180,20 @@ class Dispatcher:
             return
         if rule.is_audited_here or (error.is_definite and not isinstance(error, NotAvailableError)):
             self._trail.record_rejection(caller, rule.action, subject, error)
+
+
+@asynccontextmanager
+async def _reporting_failure(
+    content: AbstractAsyncContextManager[AsyncIterator[bytes]], on_failure: Callable[[OrcaError], None]
+) -> AsyncGenerator[AsyncIterator[bytes]]:
+    """A stream, such as a backup, does its work after the handler has returned."""
+    try:
+        async with content as chunks:
+            yield chunks
+    except Exception as error:
+        if (known := known_error(error)) is not None:
+            on_failure(known)
+        raise
 
 
 def _check_node_is_chosen(entrance: ConnectionAuth, route: Route) -> None:

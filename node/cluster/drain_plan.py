@@ -8,6 +8,7 @@ from consensus.state.commands import DrainNode
 from node.core.plan_digests import plan_digest
 from orca.model.allocation import Allocation, DesiredStatus
 from orca.model.ids import display_name
+from orca.model.job_derivation import is_run
 from orca.model.project_view import ActionPlan
 from orca.model.wording import PlanText
 
@@ -45,8 +46,9 @@ def drain_plan(forecast: Forecast, command: DrainNode) -> ActionPlan:
         warnings=tuple(f"{volume.volume}: {volume.reason}" for volume in volumes if volume.is_stuck),
     )
 
-    # The targets are left out, because they change with the load of the nodes.
-    outcomes = [(replica.service, replica.slot, replica.id in staying) for replica in replicas]
+    # Runs come and go, and the targets change with the load of the nodes. Neither must outdate the plan.
+    lasting = (replica for replica in replicas if not is_run(state.services[replica.service].spec))
+    outcomes = [(replica.service, replica.slot, replica.id in staying) for replica in lasting]
     return ActionPlan(text=text, digest=plan_digest(node, command.with_volumes, outcomes))
 
 

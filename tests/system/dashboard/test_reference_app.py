@@ -352,6 +352,7 @@ def test_audit_log_is_filtered_by_the_names_that_it_shows(cluster, page):
     for query, expected in (
         ("subject=deploy-bot", ("revoke_api_token", "token deploy-bot")),
         ("subject=n1&actor=root", ("cordon_node", "n1", "root")),
+        ("action=copy_from&subject=html/link", ("invalid_request", "not a regular file", "html/link")),
         ("action=invalid_request&subject=ci", ("create_api_token", "token ci")),
     ):
         page.go(f"/audit?{query}")
