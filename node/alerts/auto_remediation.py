@@ -95,12 +95,12 @@ class AutoRemediator:
                 assert remedy.replicas is not None, "a scale remedy has a replica count"
                 await changes.scale(service, ScaleRequest(replicas=remedy.replicas), by=author)
             case RemedyAction.RAISE_MEMORY:
+                ticket = await changes.begin_deploy()
                 spec = await self._queries.services.deployable_spec(service)
                 resources = msgspec.structs.replace(spec.resources, memory_bytes=remedy.memory_bytes)
                 changed = msgspec.structs.replace(spec, resources=resources)
-                request = DeployRequest(
-                    specs=(changed,), note=f"automatic remediation: {remedy.text}", keep_images=True
-                )
+                note = f"automatic remediation: {remedy.text}"
+                request = DeployRequest(specs=(changed,), note=note, keep_images=True, ticket=ticket)
                 await changes.deploy(request, by=author)
             case _:
                 assert_never(remedy.action)

@@ -46,6 +46,9 @@ class ServiceReads(Protocol):
 class ServiceChanges(Protocol):
     """The changes that automatic remediation may make."""
 
+    async def begin_deploy(self) -> int:
+        """Return a ticket, with which a deploy is rejected if its service has changed since."""
+
     async def deploy(self, request: DeployRequest, *, by: Author) -> ChangeReply:
         """Deploy specs."""
 

@@ -89,6 +89,10 @@ class ServiceOperations:
         self.check_ports = check_ports
         self._sources = sources
 
+    async def begin_deploy(self) -> int:
+        """Return the ticket of a deploy that starts now."""
+        return await self._deploys.begin_deploy()
+
     async def deploy(self, request: DeployRequest, *, by: Author) -> ChangeReply:
         """Deploy specs with the rights of the cluster."""
         return await self._deploys.deploy(request, by=by)

@@ -43,10 +43,12 @@ async def apply_remedy(client: NodeClient, alert: str, remedy: Remedy, report: R
         case RemedyAction.RESTART:
             return await restart_services(client, (remedy.service,), report)
         case RemedyAction.RAISE_MEMORY:
+            # With the ticket first, a change after this read is not overwritten.
+            options = DeployOptions(note=note, keep_images=True, ticket=await client.begin_deploy())
             spec = (await client.service(remedy.service)).spec
             resources = msgspec.structs.replace(spec.resources, memory_bytes=remedy.memory_bytes)
             given = DeployInput(specs=(msgspec.structs.replace(spec, resources=resources),))
-            return await deploy_services(client, given, report, DeployOptions(note=note, keep_images=True))
+            return await deploy_services(client, given, report, options)
         case _:
             assert_never(remedy.action)
     return await finish(client, changes, goals_of(changes), report)

@@ -55,7 +55,9 @@ async def summarize(recorded: Mapping[str, tuple[str, ...]], model: LocalModel) 
         began = time.perf_counter()
         response = await LocalWriter(model).write(note.prompt) if facts else ""
         times_s.append(time.perf_counter() - began)
-        sys.stdout.write(f"## {name}\nfacts: {' '.join(facts)}\nresponse: {response}\nshown: {note.checked(response)}\n")
+        sys.stdout.write(
+            f"## {name}\nfacts: {' '.join(facts)}\nresponse: {response}\nshown: {note.checked(response)}\n"
+        )
         sys.stdout.flush()
 
     worker = psutil.Process(model.process_id)

@@ -117,7 +117,7 @@ def test_stopped_dependency_is_to_be_started(node):
 
 def test_bad_deploy_fails_half_of_the_requests_on_one_path(node):
     alert = alert_that_says(node, "store", "grand_total", "About 50% of requests fail, only on /checkout.")
-    assert "Revision 2 of store/api has replaced the old one." in alert["impact"]["text"]
+    assert "revision 2 of store/api changed" in alert["summary"]["text"]
     assert "%" not in str([alert["quotes"], alert["evidence"]])
     assert fixes(node, alert) == [("rollback", "store/api")]
 

@@ -26,6 +26,7 @@ from tests.support.browser import running_browser
 from tests.support.http_client import fetch
 from tests.support.images import docker, ensure_image, remove_by_label
 from tests.support.local_cluster import Cluster, Peer
+from tests.support.node.api.fake_model import restated
 from tests.support.oidc.provider import running_provider, sign_in_browser
 from tests.support.waiting import WaitTimeoutError, pause, until
 from tests.system.dashboard import separate_hosts
@@ -109,7 +110,7 @@ class Bed:
 @pytest.fixture(scope="module")
 def endpoint():
     with answering() as running:
-        running.says = "The program <b>exits without its setting. It lost 99 disks."
+        running.says = lambda prompt: f"{restated(prompt)} It lost 99 disks."
         yield running
 
 
@@ -252,15 +253,20 @@ def test_deploy_break_read_the_alert_and_roll_back(bed, page):
     page.see(".page-header", "Degraded")
     page.click("Overview", within="aside")
     page.see(".tile", "Replicas", "2/3", "1 failing")
+    page.see(".digest", "1 alert is firing now", "shop keeps restarting.")
     check_manual(page, "Troubleshooting: a replica crashes or is unhealthy", "A replica crashes or is unhealthy")
     page.click("Crash loop: shop")
     page.see(".card", "Impact", "shop")
     page.see(".headline", "shop")
     page.see(".card", "Evidence", "DATABASE_URL is not set", "changed source.command from", "Export Markdown")
     page.see(".card", "Log context", "DATABASE_URL is not set")
-    summary = page.see(".headline", "Summary by the model large", "The program <b>exits without its setting.")
+    summary = page.see(".headline", "Summary by the model large", "Currently, shop keeps restarting.")
     assert "99 disks" not in summary
     page.see(".fix", "revision 1")
+    page.click("Apply fix")
+    page.see("dialog .action-plan", "revision 1")
+    page.click("Cancel", within="dialog")
+    page.see_none("dialog")
     page.click("Silence")
     page.type("dialog input", "investigating")
     page.confirm("Silence")

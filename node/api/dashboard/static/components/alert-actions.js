@@ -5,6 +5,7 @@ import { capitalize } from "../app/format.js";
 import { el } from "../app/vue.js";
 import { alertTitle } from "./alert-list.js";
 import { field, openDialog } from "./dialog.js";
+import { confirmRollback } from "./service-actions.js";
 
 const DURATIONS = [
   [3600, "1 hour"],
@@ -61,19 +62,25 @@ export function confirmEndSilence(silence) {
 }
 
 const REMEDIES = {
-  rollback: ({ service, revision }) => post(servicePath(service, "/rollback"), { revision }),
   scale: ({ service, replicas }) => post(servicePath(service, "/scale"), { replicas }),
   start: ({ service }) => post(servicePath(service, "/start")),
   restart: ({ service }) => post(servicePath(service, "/restart")),
   "raise-memory": async ({ service, memory_bytes }, note) => {
-    const { spec } = await get(servicePath(service));
+    // With the ticket first, a change after this read is not overwritten.
+    const { ticket } = await request("POST", "/v1/deploy-tickets");
+    const { spec } = await get(servicePath(service, "?consistency=linearizable"));
     const raised = { ...spec, resources: { ...spec.resources, memory_bytes } };
-    return post("/v1/deploys", { specs: [raised], keep_images: true, note });
+    return post("/v1/deploys", { specs: [raised], keep_images: true, note, ticket });
   },
 };
 
 /** The alert is not acknowledged, because it still needs attention if the remedy does not help. */
 export function confirmRemedy(alert, remedy) {
+  if (remedy.action === "rollback") {
+    confirmRollback({ id: remedy.service, earlier_revisions: [remedy.revision] }, remedy.revision);
+    return;
+  }
+
   const note = `dashboard fix of ${alert.id}: ${remedy.text}`;
   openDialog({
     title: remedy.is_guess ? "Try this? It is only a guess." : "Apply this fix?",

@@ -1,6 +1,6 @@
 // An alert's incident report with its numbered evidence.
 
-import { request, withQuery } from "../app/api.js";
+import { request, saveFile, withQuery } from "../app/api.js";
 import { withUserNames } from "../app/cluster.js";
 import { capitalize, dateTime, dayAndTime, printable } from "../app/format.js";
 import { el, shallowReactive, watch } from "../app/vue.js";
@@ -49,12 +49,7 @@ export function useReport(current) {
 }
 
 function download({ alert, markdown }) {
-  const href = URL.createObjectURL(new Blob([markdown], { type: "text/markdown" }));
-  Object.assign(document.createElement("a"), {
-    href,
-    download: `incident-${alert.replace(/[^\w.-]/g, "-")}.md`,
-  }).click();
-  URL.revokeObjectURL(href);
+  saveFile(new Blob([markdown], { type: "text/markdown" }), `incident-${alert.replace(/[^\w.-]/g, "-")}.md`);
 }
 
 /** `steps` are a report's items or, without numbers, an alert's timeline. */

@@ -6,6 +6,7 @@ import { nodeHealth, URGENCY } from "../app/health.js";
 import { useNodeUsage } from "../app/metrics.js";
 import { alertLink } from "../app/router.js";
 import { component, el, h } from "../app/vue.js";
+import { overviewText } from "../components/alert-digest.js";
 import { alertList, alertTitle } from "../components/alert-list.js";
 import { card, empty, link, loaded, pageHeader } from "../components/basics.js";
 import { eventTable, useEvents } from "../components/event-table.js";
@@ -85,14 +86,16 @@ function alertTile(firing) {
   );
 }
 
-/** The alerts with the greatest impact in full, and then the names of the others. */
+/** The summary, the alerts with the greatest impact in full, and then the names of the others. */
 function alertsCard(firing) {
   const others = firing.slice(ALERTS_MAX);
   const links = others.slice(0, ALERT_LINKS_MAX).map((alert) => link(alertLink(alert.id), alertTitle(alert)));
   const rest = others.length > ALERT_LINKS_MAX && link("#/alerts", "and others");
   const more =
     others.length > 0 && el("footer.pager", el("span.links", el("strong", `${others.length} more:`), links, rest));
-  return card("Firing alerts", [alertList(firing.slice(0, ALERTS_MAX)), more], link("#/alerts", "View all"));
+  const { overview } = cluster.alerts.data;
+  const summary = overview && el("div.card-body.digest", overviewText(overview));
+  return card("Firing alerts", [summary, alertList(firing.slice(0, ALERTS_MAX)), more], link("#/alerts", "View all"));
 }
 
 export default component([], () => {
