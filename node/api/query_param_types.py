@@ -107,11 +107,12 @@ class ConsentQuery(_Params, frozen=True):
 class SpecsQuery(ConsentQuery, frozen=True):
     """Parameters of deploys and plans.
 
-    A service file changes only `project`, which replaces the `name` of a Compose file. The edit of an exported
-    `service` is rejected unless that is still at `revision`.
+    `project` is for a service file that names none. With `project_name`, the file changes only that project, whatever
+    its Compose `name` is. The edit of an exported `service` is rejected unless that is still at `revision`.
     """
 
     project: _Project | None = None
+    project_name: _Project | None = None
     service: _Service | None = None
     revision: Annotated[int, Meta(ge=1, le=2**53, description="The revision that was exported")] | None = None
     prune: Annotated[bool, Meta(description="Remove the other services of the specs' projects")] = False

@@ -181,7 +181,9 @@ def test_summary_says_what_is_broken_what_changed_and_what_to_do_first(node):
 
     at_the_top = node.cli("alerts").good().out.partition("ALERT ")[0]
     assert all(f"{incident.project}/" in at_the_top for incident in INCIDENTS)
-    assert "billing/api" in node.cli("ask", "why are we getting 502s").good().out.splitlines()[0]
+    answer = " ".join(node.cli("ask", "why are we getting 502s").good().out.split())
+    sources = re.search(r"The 5xx errors come from ([^.]+)", answer)[1]
+    assert all(f"{project}/api" in sources for project in ("billing", "cart", "uploads", "store"))
 
 
 def test_fix_starts_the_dependency_and_ends_the_errors(node):

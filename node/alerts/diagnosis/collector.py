@@ -395,13 +395,15 @@ def _best_lines(seen: Observation, logs: Mapping[AllocationId, Sequence[LogRecor
         start_ms = window_start_ms(seen, replica)
         recent = [one for one in records if one.at_ms >= start_ms]
         # A dependency fails some time before its user's alert.
-        normal_ms = start_ms if seen.rule is not None else min(start_ms, seen.since_ms - SURGE_MS)
+        normal_ms = min(start_ms, seen.onset_ms if seen.rule is not None else seen.since_ms - SURGE_MS)
         # An earlier run of a crashing replica logged the same error, which makes it no less decisive.
         earlier = None if seen.failures else [one.text for one in records if one.at_ms < normal_ms]
         lines = informative_lines((one.text for one in recent), earlier)
         lines = tuple(one for one in lines if seen.rule is not None or not one.is_background)
         if lines and lines[0].weight >= ERROR_WEIGHT and not lines[0].is_background:
-            times = (one.at_ms for one in recent if is_same_message(one.text, recent[lines[0].index].text))
+            # An error that goes on may have begun during the start-up.
+            since = recent if seen.failures else records
+            times = (one.at_ms for one in since if is_same_message(one.text, recent[lines[0].index].text))
             lines = (msgspec.structs.replace(lines[0], first_ms=min(times)), *lines[1:])
         if lines:
             found.append((lines, recent[lines[0].index].at_ms if lines[0].weight >= ERROR_WEIGHT else 0))

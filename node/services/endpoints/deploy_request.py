@@ -51,7 +51,7 @@ class DeployRequestReader:
     async def read(self, call: Call[SpecsQuery, NoBody]) -> SentDeploy:
         """Return the body with the options of the query. Raises OrcaError."""
         query = call.query
-        if query.project is not None and (problem := project_name_problem(query.project)):
+        if query.project_name is not None and (problem := project_name_problem(query.project_name)):
             raise InvalidRequestError(problem)
 
         media = check_content_type(call.request, SPECS_MEDIA)
@@ -68,14 +68,14 @@ class DeployRequestReader:
             sent = SentDeploy(await call.with_bound_id(request, content), {})
         else:
             sent = _to_deploy(await self._load(call, content, media))
-        _check_project(sent.request.specs, query.project)
+        _check_project(sent.request.specs, query.project_name)
         return sent._replace(request=_with_options(sent.request, query))
 
     async def _load(self, call: Call[SpecsQuery, NoBody], content: bytes, media: str) -> LoadedFile:
         from orca.specs.text_loader import validate_readings
 
         # Only the file can say which project's variables it needs, so it may have to be read twice.
-        read = partial(_read_file, content, media, call.query.project)
+        read = partial(_read_file, content, media, call.query)
         reading = await trio.to_thread.run_sync(read, ProjectVariables())
         if reading.names is not None:
             stored = await self._variables_for(call, reading.names.project)
@@ -105,7 +105,7 @@ def _detect_media(content: bytes) -> str:
     return TOML if kind_of(content.decode("utf-8-sig", errors="replace")) == "toml" else YAML
 
 
-def _read_file(content: bytes, media: str, project: ProjectName | None, stored: ProjectVariables) -> FileReading:
+def _read_file(content: bytes, media: str, query: SpecsQuery, stored: ProjectVariables) -> FileReading:
     from orca.specs.compose_project_name import NAME_VARIABLE, NameSources
     from orca.specs.error_collector import Findings
     from orca.specs.reader_types import Context, FileAccess
@@ -118,11 +118,11 @@ def _read_file(content: bytes, media: str, project: ProjectName | None, stored: 
     context = Context(
         findings=Findings(filename, requires_variables=True),
         files=FileAccess(None),
-        project=project,
+        project=query.project_name or query.project,
         environment=variables,
         profiles=frozenset(stored.choices.profiles),
     )
-    names = NameSources(forced=project or "") if media == YAML else NameSources()
+    names = NameSources(forced=query.project_name or "") if media == YAML else NameSources()
     return read_sources([(filename, content)], context, names)
 
 

@@ -38,8 +38,14 @@ async def plan(control):
     ],
 )
 async def test_format_is_detected_and_the_chosen_project_is_the_only_one_that_changes(plan, text):
-    reply = await plan(text, "project=shop")
+    reply = await plan(text, "project_name=shop")
     assert [service["service"] for service in reply.json()["services"]] == ["shop/web"]
+
+
+async def test_project_is_only_a_default_and_project_name_must_match_a_service_file(plan):
+    text = 'project = "shop"\n' + DEPENDENT.format("cache")
+    assert (await plan(text, "project=shop--other")).json()["services"][0]["service"] == "shop/web"
+    assert b"but project shop--other was chosen" in (await plan(text, "project_name=shop--other")).body
 
 
 async def test_request_in_json_is_detected(plan):

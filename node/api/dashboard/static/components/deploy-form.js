@@ -20,7 +20,7 @@ const EXAMPLE = '[[service]]\nname = "web"\nimage = "nginx:1.27"\nreplicas = 2\n
 
 /** The node finds out whether the text is TOML, Compose or JSON. */
 function submit(path, { text, project, prune, options }) {
-  const query = { ...options, project: project.trim(), prune };
+  const query = { ...options, project_name: project.trim(), prune };
   return request("POST", withQuery(path, query), { body: text, type: "application/octet-stream" });
 }
 
