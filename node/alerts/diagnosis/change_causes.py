@@ -33,6 +33,7 @@ from orca.model.alert import AlertRule, CauseKind, Evidence, EvidenceKind, Possi
 from orca.model.core_api_view import FieldChange, RevisionView, RolloutState
 from orca.model.ids import ServiceId, SpecRevision, display_name
 from orca.model.incident_evidence import ChangeSupport, RecentChange
+from orca.model.references.mentions import is_server_of
 from orca.model.remedy import CauseFix
 from orca.model.run_names import owner_of
 from orca.model.storage import volumes_of, written_volumes
@@ -246,8 +247,11 @@ class _ChangeCheck:
             return change.is_blamed
         if self._found.is_observed or self._is_during_takeover():
             return False
+        changed = self._services[change.service]
+        if is_server_of(self._found.line, changed.spec) and not (changed.spec.mounts or changed.failures):
+            return False  # a running database without a volume would lose its data for a guess
         is_cleared = (change.service, change.revision, change.key) in self._cleared
-        return self._is_linked(self._services[change.service]) and not is_cleared and change.revision > 1
+        return self._is_linked(changed) and not is_cleared and change.revision > 1
 
 
 def _rollback_of(changed: Observation, change: RecentChange) -> CauseFix | None:

@@ -19,6 +19,7 @@ from orca.model.core_api_view import FieldChange, RevisionView, RolloutState
 from orca.model.event import NodeEvent
 from orca.model.ids import display_name
 from orca.model.incident_evidence import ChangeSupport
+from orca.model.spec import MountSpec
 from tests.support.orca.commands.views import allocation_view
 from tests.unit.node.alerts.diagnosis.test_root_cause import LOOP, SURGE, alert, project_of, service
 
@@ -151,6 +152,15 @@ def test_change_with_only_its_time_against_it_is_shown_and_only_something_to_try
 def test_change_that_cannot_do_harm_is_not_even_something_to_try(line, change):
     seen = deployed(web(line), change)
     assert incident(seen)[1] == rollbacks_to_try(seen) == []
+
+
+def test_database_that_would_lose_its_data_is_not_rolled_back_on_a_guess():
+    seen = web("redis.exceptions.ResponseError: value is not an integer or out of range")
+    with_volume = service("redis", 6379, mounts=(MountSpec(source="data", target="/data"),))
+
+    assert rollbacks_to_try(seen, deployed(with_volume, THEME, ago_s=120)) == [("redis", 1)]
+    assert rollbacks_to_try(seen, deployed(REDIS, THEME, ago_s=120)) == []
+    assert "revision 2 of redis" in incident(seen, deployed(REDIS, THEME, ago_s=120))[0].headline
 
 
 @pytest.mark.parametrize("kind", sorted(TAKEOVERS, key=str))
