@@ -81,9 +81,10 @@ def _outline(incident: Incident, when: str) -> str:
     """Say what broke, for how long and, if Orca observed that, why."""
     lasted_s = (incident.until_ms - incident.since_ms) // 1000
     if incident.is_firing:
-        end = "its alert is still open"
+        end = "that is over" if incident.alert.is_recovering else "its alert is still open"
     else:
-        end = f"that ended after {format_duration(lasted_s)}" if lasted_s else "that is over"
+        # An alert about a rate outlasts its failures, so its length is only an upper limit.
+        end = f"that ended within {format_duration(lasted_s)}" if lasted_s else "that is over"
     sentences = [f"{incident.began} {when}, and {end}."]
 
     if others := sorted(incident.subjects - {incident.alert.subject}):

@@ -84,8 +84,8 @@ def opening_of(alert: AlertView) -> list[str]:
     """Return the sentences that say what fails and, if Orca observed that, why. They quote nothing."""
     sentences = [_with_cause(_symptom_of(alert), alert.observed_cause)]
     if others := [display_name(service) for service in alert.affected if service != alert.service]:
-        verb = "failed" if alert.is_recovering else "fails" if len(others) == 1 else "fail"
-        sentences.append(f"{listed(others)} {verb} too.")
+        # Some of them may work again, for example on another node.
+        sentences.append(f"{listed(others)} {'has' if len(others) == 1 else 'have'} failed too.")
     return sentences
 
 

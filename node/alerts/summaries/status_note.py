@@ -16,9 +16,9 @@ words, and no cause.
 Example facts:
 - x/app fails its health check. It is down.
 - token:ops stopped y/queue.
-- y/mail began to return errors at 09:10, and that ended after 5m.
+- y/mail began to return errors at 09:10, and that ended within 5m.
 Example note: x/app fails its health check and is currently down. Meanwhile, token:ops stopped y/queue. y/mail began \
-returning errors at 09:10, which ended after 5 minutes.
+returning errors at 09:10, which ended within 5 minutes.
 
 Facts:
 """

@@ -66,7 +66,7 @@ def test_alerts_of_one_root_are_one_incident_with_the_change_before_it():
     assert found.headline == "1 incident is recorded between 16h and 2h ago. No alerts are firing now."
     assert texts(found.broken) == [
         (
-            "api began to return errors 8h ago, and that ended after 2h. The incident included web. "
+            "api began to return errors 8h ago, and that ended within 2h. The incident included web. "
             "The cause at the time: db is stopped."
         )
     ]
@@ -83,9 +83,14 @@ def test_facts_of_a_night_have_its_times_of_day_and_no_guess():
 
     assert found.overview.facts == (
         "web began to return errors at 06:00, and its alert is still open.",
-        "api began to return errors at 03:00, and that ended after 1h. The cause at the time: db is stopped.",
+        "api began to return errors at 03:00, and that ended within 1h. The cause at the time: db is stopped.",
         "db was stopped by ci, at 02:54.",
     )
+
+
+def test_outage_that_is_over_is_not_called_open_while_its_alert_settles():
+    found = summarize(NIGHT, alert("web", since_ms=at(5), is_recovering=True))
+    assert found.overview.facts == ("web began to return errors at 05:00, and that is over.",)
 
 
 def test_change_before_the_worst_incident_is_not_displaced_by_newer_ones():
@@ -98,7 +103,7 @@ def test_change_before_the_worst_incident_is_not_displaced_by_newer_ones():
 def test_earlier_occurrence_does_not_get_the_present_cause():
     earlier = EarlierRun(alert="error-surge:default/web", since_ms=at(1), until_ms=at(2))
     found = summarize(NIGHT, alert(since_ms=at(9), earlier=(earlier,), **DIAGNOSED))
-    assert texts(found.broken) == ["web began to return errors 9h ago, and that ended after 1h."]
+    assert texts(found.broken) == ["web began to return errors 9h ago, and that ended within 1h."]
 
 
 def test_first_step_skips_what_someone_has_taken_on_and_no_alert_is_hidden():

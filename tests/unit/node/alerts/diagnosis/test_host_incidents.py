@@ -63,7 +63,7 @@ def test_lost_host_is_one_alert_with_its_services_and_an_unrelated_failure_stays
     lost, other = incidents([event(EventKind.MEMBER_FAILED, "n"), risk], *services, now_ms=200_000)
     assert (lost.id, lost.root_node, other.root_service) == ("node-failed:n", "n", "default/blog")
     assert lost.stands_for == ("error-surge:default/api", "quorum-at-risk:cluster")
-    assert "Node n is unreachable. api and db fail too." in alert_headline(lost, None).text
+    assert "Node n is unreachable. api and db have failed too." in alert_headline(lost, None).text
 
 
 def test_exit_that_a_stopped_engine_caused_is_not_the_fault_of_the_program():
