@@ -35,7 +35,7 @@ def alert_fact(alert: AlertView) -> str:
     if alert.is_recovering:
         state.append("That is over.")
     elif impact is not None and impact.failed_share:
-        is_total = impact.failed_share == 1 and not alert.affected  # the share is that of one service
+        is_total = impact.failed_share == 1 and set(alert.affected) <= {alert.service}  # the share is one service's
         state.append("All requests fail." if is_total else "Some requests fail.")
     elif impact is not None and impact.serving_revision is not None:
         state.append("The old revision still serves.")

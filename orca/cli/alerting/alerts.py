@@ -286,6 +286,7 @@ def show(reply: AlertsReply, console: Console) -> None:
         for one in [one for one in reply.alerts if one.summary is not None and not one.resolved_at_ms][
             :_SUMMARIES_SHOWN
         ]:
+            console.line("")
             for line in wrap(clean(one.headline), console.width):
                 console.line(line, _STYLES[one.severity.value].removesuffix(" bold"))
         _show_manual([one for one in reply.alerts if one.resolved_at_ms is None], console)

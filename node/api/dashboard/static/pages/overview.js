@@ -94,7 +94,7 @@ function alertsCard(firing) {
   const more =
     others.length > 0 && el("footer.pager", el("span.links", el("strong", `${others.length} more:`), links, rest));
   const { overview } = cluster.alerts.data;
-  const summary = overview && el("div.card-body.digest", overviewText(overview));
+  const summary = overview && el("div.card-body.alert-overview", el("div.digest", overviewText(overview)));
   return card("Firing alerts", [summary, alertList(firing.slice(0, ALERTS_MAX)), more], link("#/alerts", "View all"));
 }
 
