@@ -15,7 +15,7 @@ from node.alerts.summaries.summarizer import note_of
 from node.api.caller import Caller
 from node.api.query_param_types import AlertCausesQuery
 from orca.errors import ForbiddenError
-from orca.model.alert import AlertCausesReply, AlertProse, AlertState, DiagnosisReply
+from orca.model.alert import AlertCausesReply, AlertProse, AlertState, CauseRanking, DiagnosisReply, RankedBy
 from orca.model.ids import ServiceId, split_service_id
 from orca.model.incident_report import IncidentReport
 
@@ -34,7 +34,8 @@ class AlertDetails:
     async def causes(self, caller: Caller, query: AlertCausesQuery) -> AlertCausesReply:
         """Return the alert with its log output. Raises NotFoundError and ForbiddenError."""
         reply = await self._read(caller, query.alert)
-        alert = reply.alert
+        ranking = CauseRanking(by=RankedBy.RULES if reply.alert.observed_cause else RankedBy.WORDS)
+        alert = msgspec.structs.replace(reply.alert, ranking=ranking)
         summarizer = self.queries.summarizer
         if alert.state is AlertState.FIRING:
             (alert,) = await self.queries.with_summaries(caller, [alert])

@@ -17,7 +17,7 @@ from orca.model.ids import (
     SpecRevision,
     split_service_id,
 )
-from orca.model.incident_evidence import RecentChange
+from orca.model.incident_evidence import CitedSentence, RecentChange, ReportItem
 from orca.model.open_enum import OpenEnum, is_known
 from orca.model.remedy import CauseFix
 from orca.model.units import WallMs
@@ -214,12 +214,41 @@ class AlertSummary(msgspec.Struct, frozen=True, kw_only=True):
     is_pending: bool = False
 
 
+class RankedBy(enum.Enum):
+    """What put the first cause first."""
+
+    RULES = "rules"
+    WORDS = "words"
+    """It is a guess, such as from keywords in the workload's logs."""
+    MODEL = "model"
+    """No longer used."""
+
+
+class CauseRanking(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """Ranking method for the possible causes. `note` is always empty."""
+
+    by: RankedBy
+    note: str = ""
+
+
 class AlertProse(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """What `model` wrote: a summary of Orca's facts, or a guess at a cause. `note` says why there is no `text`."""
+    """What `model` wrote: a summary of Orca's facts, or a guess at a cause.
+
+    `note` says why there is no `text`. `sentences` has the same text. The other fields are no longer set.
+    """
 
     model: str
     text: str = ""
     note: str = ""
+    sentences: tuple[CitedSentence, ...] = ()
+    is_cause_unknown: bool = False
+    lines: tuple[ReportItem, ...] = ()
+    has_nothing_to_add: bool = False
+
+    @classmethod
+    def of(cls, model: str, text: str) -> AlertProse:
+        """Return a text that may be shown."""
+        return cls(model=model, text=text, sentences=(CitedSentence(text=text, evidence=()),))
 
     @property
     def label(self) -> str:
@@ -303,8 +332,8 @@ class AlertView(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     `changes` are the recent ones in the project, the most suspect first. `failure` is the decisive error or symptom.
     `prose` is a model's summary, once it is written.
 
-    `output` (replica log lines, most relevant first) and `explanation` (the guess of the model in `[ai.summary]`)
-    appear only in `GET /v1/alerts/causes`.
+    `output` (replica log lines, most relevant first), `ranking` and `explanation` (the guess of the model in
+    `[ai.summary]`) appear only in `GET /v1/alerts/causes`.
     """
 
     id: str
@@ -341,6 +370,7 @@ class AlertView(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     next_step: str = ""
     changes: tuple[RecentChange, ...] = ()
     failure: str = ""
+    ranking: CauseRanking | None = None
     explanation: AlertProse | None = None
 
     @property

@@ -1,4 +1,4 @@
-"""The numbered evidence of an incident report, and the changes before an alert."""
+"""The numbered evidence of an incident report, the sentences that cite it, and the changes before an alert."""
 
 import msgspec
 
@@ -65,3 +65,10 @@ class ReportItem(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     logged_by: str = ""
     line: str = ""
     support: ChangeSupport | None = None
+
+
+class CitedSentence(msgspec.Struct, frozen=True, kw_only=True):
+    """A sentence that a model wrote, with the evidence that it cites."""
+
+    text: str
+    evidence: tuple[ReportItem, ...]

@@ -131,7 +131,7 @@ class Summarizer:
             return _Result(AlertProse(model=self.model, note=error.message), trio.current_time() + RETRY_S)
         if not text:
             return _Result(AlertProse(model=self.model, note="its words did not match the facts"))
-        return _Result(AlertProse(model=self.model, text=text))
+        return _Result(AlertProse.of(self.model, text))
 
     def _prose(self, task: Task) -> AlertProse | None:
         result = self._results.get(task)

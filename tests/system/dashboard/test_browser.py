@@ -235,6 +235,14 @@ def check_manual(page, link, heading):
     driver.switch_to.window(dashboard)
 
 
+def check_plan_of_fix(page, text):
+    page.see(".fix", text)
+    page.click("Apply fix")
+    page.see("dialog .action-plan", text)
+    page.click("Cancel", within="dialog")
+    page.see_none("dialog")
+
+
 def test_deploy_break_read_the_alert_and_roll_back(bed, page):
     sign_in(page, bed.token("dana", "deployer"))
     page.click("Deploy", within="aside")
@@ -262,11 +270,7 @@ def test_deploy_break_read_the_alert_and_roll_back(bed, page):
     page.see(".card", "Log context", "DATABASE_URL is not set")
     summary = page.see(".headline", "Summary by the model large", "Currently, shop keeps restarting.")
     assert "99 disks" not in summary
-    page.see(".fix", "revision 1")
-    page.click("Apply fix")
-    page.see("dialog .action-plan", "revision 1")
-    page.click("Cancel", within="dialog")
-    page.see_none("dialog")
+    check_plan_of_fix(page, "revision 1")
     page.click("Silence")
     page.type("dialog input", "investigating")
     page.confirm("Silence")

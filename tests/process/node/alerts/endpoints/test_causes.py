@@ -42,7 +42,7 @@ async def test_replica_logs_only_reorder_the_causes() -> None:
     assert alert.summary.is_pending
     assert written.text == "Currently, web keeps restarting."
     assert "ECONNREFUSED" not in str(control.writer.asked), "a small model gets no log line"
-    assert not alert.causes[0].is_observed
+    assert (alert.causes[0].is_observed, alert.ranking.by.value) == (False, "words")
     assert alert.causes[0].cause == "a server that it calls is unreachable or fails"
     assert alert.causes[0].because == "its log says “ECONNREFUSED”"
     assert alert.output[0] == "redis: connect ECONNREFUSED 10.0.0.7:6379 password=[redacted]"

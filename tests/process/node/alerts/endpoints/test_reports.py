@@ -41,4 +41,4 @@ async def test_summary_is_streamed_from_a_redacted_report_that_other_projects_ca
     assert "swordfish" not in f"{first} {control.writer.asked}"
     assert (first.account.model, first.account.text) == ("large", "")
     assert last.is_complete
-    assert last.account.text == "Currently, web keeps restarting."
+    assert last.account.text == last.account.sentences[0].text == "Currently, web keeps restarting."
