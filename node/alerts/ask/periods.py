@@ -1,8 +1,8 @@
 """The period that a summary covers. No I/O."""
 
-from datetime import UTC, datetime
 from typing import Final, NamedTuple
 
+from orca.backup_times import format_time
 from orca.errors import InvalidRequestError
 from orca.model.units import format_duration
 
@@ -32,8 +32,8 @@ class Period(NamedTuple):
     def clock(self, at_ms: int) -> str:
         """Format a time on the asker's clock, with its date unless the time alone is clear."""
         is_clear = 0 <= self.until_ms - at_ms <= DAY_MS + HOUR_MS
-        moment = datetime.fromtimestamp(at_ms // 1000 + self.utc_offset_s, UTC)
-        return f"at {moment:%H:%M}" if is_clear else f"on {moment:%Y-%m-%d} at {moment:%H:%M}"
+        day, _, time_of_day = format_time(at_ms + 1000 * self.utc_offset_s).partition("T")
+        return f"at {time_of_day[:5]}" if is_clear else f"on {day} at {time_of_day[:5]}"
 
     def overlaps(self, since_ms: int, until_ms: int) -> bool:
         """Return whether any moment from `since_ms` to `until_ms` is in the period."""

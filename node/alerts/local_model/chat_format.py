@@ -1,7 +1,7 @@
 """Write a chat as the model's own template does. Only the worker process imports this. No I/O."""
 
 import re
-import time
+from collections.abc import Callable
 from typing import Final, NamedTuple
 
 from jinja2 import TemplateError
@@ -25,7 +25,7 @@ class ChatFrame(NamedTuple):
     closing: str
 
 
-def chat_frame(template: str, bos_token: str, eos_token: str) -> ChatFrame:
+def chat_frame(template: str, bos_token: str, eos_token: str, strftime: Callable[[str], str]) -> ChatFrame:
     """Return the frame of a chat with one message, and no thinking before the response. Raises NotAvailableError."""
     # The template is a program from the model's file.
     environment = ImmutableSandboxedEnvironment(trim_blocks=True, lstrip_blocks=True, extensions=[loopcontrols])
@@ -36,7 +36,7 @@ def chat_frame(template: str, bos_token: str, eos_token: str) -> ChatFrame:
             enable_thinking=False,
             bos_token=bos_token,
             eos_token=eos_token,
-            strftime_now=time.strftime,
+            strftime_now=strftime,
         )
     except TemplateError as error:
         raise NotAvailableError(f"cannot apply the model's chat template: {error}") from error

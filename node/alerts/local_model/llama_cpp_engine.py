@@ -4,6 +4,7 @@ import contextlib
 import ctypes
 import hashlib
 import shutil
+import time
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final
@@ -122,7 +123,7 @@ class Engine:
         template = self._api.llama_model_chat_template(self._model, None) or b""
         bos_token = self._text_of(self._api.llama_vocab_bos(self._vocabulary))
         eos_token = self._text_of(self._api.llama_vocab_eos(self._vocabulary))
-        frame = chat_frame(template.decode(errors="replace"), bos_token, eos_token)
+        frame = chat_frame(template.decode(errors="replace"), bos_token, eos_token, time.strftime)
 
         # Only the template may have special tokens. Otherwise the message could end itself.
         return [

@@ -43,7 +43,7 @@ def test_drain_reports_a_switchover_that_is_impossible():
     world = FailoverWorld.running(nodes="ab", b={"problem": "no btrfs"})
     world.order(DrainNode, node="n-a")
     assert left(world) == [("shop cannot switch over: no other node can have a standby (b: no btrfs)", True)]
-    assert "when its project switches over" in world.node_admin.describe("a").left[0].reason
+    assert "only if its project switches over" in world.node_admin.describe("a").left[0].reason
 
 
 def test_only_unprotected_volumes_are_at_stake_when_their_node_is_removed():

@@ -17,17 +17,17 @@ THINKING = """\
 
 
 def test_template_frames_the_message_and_turns_thinking_off():
-    assert chat_frame(THINKING, "<s>", "</s>") == ("<s><user>", "</s>\n<assistant><think></think>")
+    assert chat_frame(THINKING, "<s>", "</s>", str) == ("<s><user>", "</s>\n<assistant><think></think>")
 
 
 def test_file_without_a_template_gets_chatml():
-    assert chat_frame("", "", "") == ("<|im_start|>user\n", "<|im_end|>\n<|im_start|>assistant\n")
+    assert chat_frame("", "", "", str) == ("<|im_start|>user\n", "<|im_end|>\n<|im_start|>assistant\n")
 
 
 @pytest.mark.parametrize("template", ["{% if %}", "{{ messages.__class__.__mro__ }}", "{{ messages.clear() }}"])
 def test_template_that_is_broken_or_leaves_its_sandbox_is_rejected(template):
     with pytest.raises(NotAvailableError, match="chat template"):
-        chat_frame(template, "", "")
+        chat_frame(template, "", "", str)
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
