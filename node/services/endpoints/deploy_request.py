@@ -122,8 +122,8 @@ def _read_file(content: bytes, media: str, query: SpecsQuery, stored: ProjectVar
         environment=variables,
         profiles=frozenset(stored.choices.profiles),
     )
-    names = NameSources(forced=query.project_name or "") if media == YAML else NameSources()
-    return read_sources([(filename, content)], context, names)
+    names = NameSources(forced=query.project_name or "", default=query.project or "")
+    return read_sources([(filename, content)], context, names if media == YAML else NameSources())
 
 
 def _to_deploy(loaded: LoadedFile) -> SentDeploy:
