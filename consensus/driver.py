@@ -62,11 +62,11 @@ from consensus.scheduler.observed_state import ObservedState
 from consensus.scheduler.placement.capacity import NodeTable
 from consensus.state.cluster import ClusterState, Outcome
 from consensus.verdict.driver import VerdictDriver
-from orca.backoff import Backoff
-from orca.clock_rng_ids import Clock
 from orca.errors import ConflictError, OrcaError, StoreCorruptError, StoreFullError, StoreStalledError
 from orca.model.ids import LogIndex, NodeId, ServiceId
 from orca.model.units import Instant
+from orca.timing.backoff import Backoff
+from orca.timing.clock_rng_ids import Clock
 
 BATCH_MAX = 1024
 """Proposals per write. Covers the whole queue, because a write costs the same for one proposal as for a hundred."""

@@ -8,9 +8,9 @@ from consensus.state.cluster import ClusterState
 from consensus.state.commands import Command, ExpireLeases, RaiseSchema
 from consensus.state.handlers.leases import DRIFT, TTL_MS_MIN, LeaseClock, expirable
 from consensus.state.schema import raisable_schema
-from orca.clock_rng_ids import IdSource
 from orca.model.ids import RequestId, StateRevision, Term
 from orca.model.units import Instant, WallMs
+from orca.timing.clock_rng_ids import IdSource
 
 ACTOR: Final = "leader"
 PAUSE_S: Final = 1.0

@@ -30,9 +30,9 @@ from consensus.state.cluster import ClusterState, Outcome
 from consensus.state.commands import Command, CommitPlan, decode_command, encode_command
 from consensus.state.commands.spec_credentials import EncryptRevisions
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
-from orca.clock_rng_ids import IdSource, Rng
 from orca.model.ids import LogIndex, NodeId, ServiceId
 from orca.model.units import Instant, WallMs
+from orca.timing.clock_rng_ids import IdSource, Rng
 
 REVIEWS_MAX: Final = 32
 """Services per plan. The node does nothing else while it plans, and these take some tens of milliseconds."""

@@ -1,6 +1,6 @@
 """Decide whether an owner may confirm writes that no standby has. No I/O."""
 
-from orca.model.failover import FailoverSpec
+from orca.model.failover.settings import FailoverSpec
 from orca.model.postgres import PostgresSpec, Priority
 from orca.model.units import WallMs
 

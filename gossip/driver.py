@@ -28,9 +28,9 @@ from gossip.events import (
     Tick,
 )
 from gossip.swim_and_serf_messages import Address, StreamMessage
-from orca.clock_rng_ids import Clock
 from orca.errors import AddressInUseError, InvalidConfigError, NodeUnreachableError
 from orca.model.units import Instant
+from orca.timing.clock_rng_ids import Clock
 
 DATAGRAM_BYTES_MAX: Final = 65_536
 DATAGRAMS_PER_TURN: Final = 64

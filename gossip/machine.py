@@ -75,8 +75,8 @@ from gossip.swim import (
 )
 from gossip.swim.state_transitions import INCARNATION_MAX
 from gossip.swim_and_serf_messages import MEMBERLIST_VERSION, Address
-from orca.clock_rng_ids import Rng
 from orca.model.units import Instant
+from orca.timing.clock_rng_ids import Rng
 
 ORCA_TAG: Final = "orca"
 """Members with this tag exchange facts. Its value is their release."""

@@ -7,11 +7,11 @@ from pathlib import Path
 
 from node.api.route_reader import RouteReader
 from node.api.routing import Route
-from node.core.log_export_queue import LogExportQueue
-from node.core.node_clock import NodeClock
-from node.core.observed_state_watch import WatchedObservedTable
-from node.core.open_alerts import OpenAlerts
-from node.core.supervisor import Tasks
+from node.core.alerts.open_alerts import OpenAlerts
+from node.core.clock.node_clock import NodeClock
+from node.core.monitoring.log_export_queue import LogExportQueue
+from node.core.state.observed_state_watch import WatchedObservedTable
+from node.core.tasks.supervisor import Tasks
 from node.mesh.driver import Handler
 from node.mesh.stream_purpose import Purpose
 from node.store.blobs import BlobStore
@@ -19,8 +19,8 @@ from node.store.event_log import EventLog
 from node.store.event_recorder import EventRecorder
 from node.store.lmdb_environment import Environment
 from node.store.node_identity import Identity
-from orca.clock_rng_ids import IdSource
 from orca.config import NodeConfig
+from orca.timing.clock_rng_ids import IdSource
 
 Counters = Mapping[str, Mapping[tuple[str, ...], int]]
 """Live counts by metric family and label values; `node.monitoring.prometheus.exposition` describes each family."""

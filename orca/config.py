@@ -12,11 +12,11 @@ from typing import Final, Literal
 import msgspec
 
 from orca.errors import UNREADABLE, InvalidConfigError, InvalidRequestError, Problem
-from orca.model.allowed_hosts import parse_rule
-from orca.model.backup import BackupSection
-from orca.model.ingress_facts import host_address
-from orca.model.node import Transport
-from orca.model.remedy import RemedyAction
+from orca.model.alerts.remedies import RemedyAction
+from orca.model.backups.views import BackupSection
+from orca.model.network.allowed_hosts import parse_rule
+from orca.model.nodes.facts import Transport
+from orca.model.nodes.ingress_facts import host_address
 from orca.text import decode_text
 
 _CLUSTER_NAME_MAX: Final = 64

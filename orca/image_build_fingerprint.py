@@ -14,8 +14,8 @@ from typing import IO, Final, NamedTuple
 import msgspec
 
 from orca.errors import PayloadTooLargeError
-from orca.model.build import IMAGE_SCHEME, URL_PATTERN, BuildOptions
-from orca.model.core_api_view import ImageBuild
+from orca.model.images.build import IMAGE_SCHEME, URL_PATTERN, BuildOptions
+from orca.model.images.build_request import ImageBuild
 from orca.specs.budget import Budget
 from orca.text import decode_text
 

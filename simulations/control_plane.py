@@ -9,10 +9,10 @@ from consensus.state.apply import apply
 from consensus.state.cluster import ClusterState, NodeRecord, Outcome
 from consensus.state.commands import AdmitNode, Command
 from consensus.state.commands.base import SCHEMA
-from node.core.observed_state import ObservedTable
+from node.core.state.observed_state import ObservedTable
 from orca.model.ids import LogIndex, NodeId
-from orca.model.node import NodeFacts, RuntimeState
-from orca.model.spec import RuntimeKind
+from orca.model.nodes.facts import NodeFacts, RuntimeState
+from orca.model.spec.service import RuntimeKind
 from orca.model.units import Bytes, MilliCpu, WallMs
 from simulations.world import World
 

@@ -7,7 +7,7 @@ import msgspec
 
 from node.cluster.membership.gossip_node_types import GossipNode
 from orca.model.ids import NodeId
-from orca.model.member_view import MemberState
+from orca.model.nodes.members import MemberState
 from simulations.network import Network
 from simulations.register_node import RegisterNode
 from simulations.world import World

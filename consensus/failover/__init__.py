@@ -1,7 +1,7 @@
 """Decide which node owns the volumes in a project's pool. No I/O.
 
 The *owner* runs the replicas and ships btrfs snapshots of their volumes to the *standbys*. Together they are the
-*members* of a group. The scheduler only changes the group's record (`consensus.state.failover_records`), and each
+*members* of a group. The scheduler only changes the group's record (`consensus.state.records.failover`), and each
 member follows that (`node.app_data.pool_members`). Every change that members act on raises the record's *version*. An
 ownership has an *epoch*, which is the version at which it began.
 

@@ -7,8 +7,8 @@ volumes, and keeps its earlier limits for as long as they applied to the newest 
 from msgspec.structs import replace
 
 from consensus.failover.ownership import with_settings
-from consensus.state.failover_records import FailoverGroup
-from orca.model.failover import FailoverSpec, HistorySpec
+from consensus.state.records.failover import FailoverGroup
+from orca.model.failover.settings import FailoverSpec, HistorySpec
 from orca.model.units import WallMs
 
 

@@ -7,8 +7,9 @@ from msgspec.structs import replace
 
 from consensus.failover.reports import Reports, can_fail_over, following_standbys, is_lost_standby, owner_report
 from consensus.owner_election import FinalReport, elect_owner
-from consensus.state.failover_records import FailoverGroup, FailoverPhase, Takeover
-from orca.model.failover import NO_SNAPSHOT, CopyFault, CopyReport, FailoverSpec, SnapshotId
+from consensus.state.records.failover import FailoverGroup, FailoverPhase, Takeover
+from orca.model.failover.reports import NO_SNAPSHOT, CopyFault, CopyReport, SnapshotId
+from orca.model.failover.settings import FailoverSpec
 from orca.model.ids import NodeId
 from orca.model.units import WallMs, is_in_future
 

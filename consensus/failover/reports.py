@@ -3,10 +3,10 @@
 from collections.abc import Mapping
 from typing import Final
 
-from consensus.state.failover_records import FailoverGroup
-from orca.model.failover import CopyFault, CopyReport
+from consensus.state.records.failover import FailoverGroup
+from orca.model.failover.reports import CopyFault, CopyReport
 from orca.model.ids import NodeId
-from orca.model.node import NodeFacts
+from orca.model.nodes.facts import NodeFacts
 
 type Reports = Mapping[NodeId, CopyReport]
 _CANNOT_SERVE: Final = frozenset({CopyFault.UNAVAILABLE, CopyFault.MISSING})

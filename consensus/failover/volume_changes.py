@@ -9,8 +9,8 @@ from typing import Final
 from msgspec.structs import replace
 
 from consensus.failover.ownership import RETRY_MS, Evidence, is_pausing
-from consensus.state.failover_records import FailoverGroup, VolumeChange
-from orca.model.failover import ChangeReport
+from consensus.state.records.failover import FailoverGroup, VolumeChange
+from orca.model.failover.reports import ChangeReport
 from orca.model.units import WallMs
 
 COPY_RETRY_MS: Final = 30_000

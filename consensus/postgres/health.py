@@ -8,9 +8,9 @@ from consensus.postgres.failover import (
     standbys_see_commits,
 )
 from consensus.postgres.group import GroupPhase, PostgresGroup
-from orca.model.allocation import Allocation, AllocationStatus, DesiredStatus, Phase
 from orca.model.ids import AllocationId, NodeId
 from orca.model.postgres import MemberFault
+from orca.model.replicas.allocation import Allocation, AllocationStatus, DesiredStatus, Phase
 
 
 def reports_of(

@@ -38,10 +38,10 @@ from consensus.raft.quorum import VoteTally, reached_by_quorum
 from consensus.raft.request_ids_and_rejections import ProposalId, RejectReason
 from consensus.raft.restart_survey import RestartSurvey
 from consensus.raft.snapshot_transfer import PartialSnapshot
-from orca.backoff import Backoff
-from orca.clock_rng_ids import Rng
 from orca.model.ids import LogIndex, NodeId, Term
 from orca.model.units import Instant
+from orca.timing.backoff import Backoff
+from orca.timing.clock_rng_ids import Rng
 
 NO_TIMER: Final = Instant(float("inf"))
 _TERMS_WITHOUT_BACKOFF: Final = 2

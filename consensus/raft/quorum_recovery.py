@@ -10,8 +10,8 @@ The exception is a leader that ends a `divergence`, whose log has all that its o
 from typing import Final, NamedTuple
 
 from consensus.log_store_interface import Entry, EntryKind, HardState, LogWrite, Membership, encode_membership
-from orca.clock_rng_ids import Rng
 from orca.model.ids import LogIndex, NodeId, Term
+from orca.timing.clock_rng_ids import Rng
 
 _RANDOM_BITS: Final = 32
 

@@ -15,7 +15,7 @@ once it has been ready for `min_healthy_time_s`. The count stays within `max_sur
 the desired number. An old allocation that was ever ready stops only when a healthy one replaces it. After a rollout
 fails, it goes no further until a user deploys, rolls back or scales, but the old revision still fails over
 (`serving_revision`). If old and new cannot run side by side (they publish a host port or write data; see
-`orca.model.storage`), the old one stops first.
+`orca.model.volumes.storage`), the old one stops first.
 
 Two things shorten a rolling update. A replica may replace an old one before it is healthy, where that can be undone
 (`rollout_pacing`), and the next one is created while the current one starts (`upcoming_replicas`).
@@ -28,7 +28,7 @@ recovers within the time allowed for a new allocation. A paused rollout starts a
 allocations are still replaced. A failed rollout can be configured to roll back automatically to the last complete
 revision. That happens in `apply`, so at the same log index on every node, and never twice in a row.
 
-A revision can have pre-deploy and post-deploy jobs (`consensus.state.handlers.deploy_jobs`). Until the pre-deploy job
+A revision can have pre-deploy and post-deploy jobs (`consensus.state.handlers.deploys.jobs`). Until the pre-deploy job
 succeeds, the new revision has no allocations and the old one stays at full count.
 
 A replica that has finished for good is recorded in the state (`job_results`) and never replaced, even if its node goes.

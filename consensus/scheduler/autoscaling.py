@@ -24,9 +24,9 @@ from consensus.state.cluster import ClusterState
 from consensus.state.commands import Autoscale
 from consensus.state.handlers.quotas import quota_violation
 from consensus.state.handlers.results_and_validation import TEXT_MAX
-from consensus.state.records import ServiceRecord
+from consensus.state.records.services import ServiceRecord
 from orca.model.ids import ServiceId
-from orca.model.scaling import ScaleSpec
+from orca.model.spec.scaling import ScaleSpec
 from orca.model.units import Instant, WallMs, format_duration
 
 TOLERANCE: Final = 0.1

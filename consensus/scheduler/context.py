@@ -15,9 +15,9 @@ from consensus.scheduler.placement.relocation_policy import (
     unreachable_nodes,
 )
 from consensus.state.cluster import ClusterState, ServiceRecord
-from consensus.state.transfer_queries import switching_volumes
-from orca.model.allocation import Allocation
+from consensus.state.queries.volume_transfers import switching_volumes
 from orca.model.ids import NodeId, ServiceId
+from orca.model.replicas.allocation import Allocation
 from orca.model.units import WallMs
 
 

@@ -9,11 +9,11 @@ from consensus.scheduler.placement.capacity import NodeTable
 from consensus.scheduler.reconciliation.reconcile import ReconcileResult
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import CommitPlan
-from consensus.state.records import ServiceRecord
-from consensus.state.replicated_data.lookup import GroupRecord
-from orca.clock_rng_ids import IdSource
+from consensus.state.queries.replicated_data.lookup import GroupRecord
+from consensus.state.records.services import ServiceRecord
 from orca.model.ids import NodeId, ServiceId
-from orca.model.spec import ServiceSpec
+from orca.model.spec.service import ServiceSpec
+from orca.timing.clock_rng_ids import IdSource
 
 REPAIR_FIX: Final = "get its standbys streaming; `orca ps` says why they are not"
 

@@ -5,8 +5,8 @@ from typing import Final
 from consensus.scheduler.data_controller import DataController
 from consensus.scheduler.postgres.controller import PostgresController
 from consensus.state.cluster import ClusterState
-from consensus.state.records import ServiceRecord
-from orca.model.spec import ServiceSpec
+from consensus.state.records.services import ServiceRecord
+from orca.model.spec.service import ServiceSpec
 
 CONTROLLERS: Final[tuple[DataController, ...]] = (PostgresController(),)
 

@@ -19,18 +19,18 @@ from consensus.scheduler.observed_state import ObservedState
 from consensus.scheduler.planner import Planner, placement_blocker
 from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.commands import CommitPlan, DrainNode, PutServices
-from consensus.state.failover_records import FailoverGroup, FailoverPhase
+from consensus.state.handlers.deploys.revisions import add_revision, next_revision
 from consensus.state.handlers.nodes import apply_node
 from consensus.state.handlers.plans import apply_plan
-from consensus.state.handlers.revisions import add_revision, next_revision
-from consensus.state.host_ties import choose_home
-from consensus.state.replicated_data.lookup import group_of_service
-from consensus.state.tracked_table import TrackedTable
-from orca.model.allocation import TERMINAL_PHASES, Allocation, AllocationStatus, DesiredStatus, Phase
-from orca.model.failover import ChangeReport, CopyReport, PoolReport, SnapshotId
+from consensus.state.queries.replicated_data.lookup import group_of_service
+from consensus.state.queries.services.host_ties import choose_home
+from consensus.state.records.failover import FailoverGroup, FailoverPhase
+from consensus.state.tables.tracked import TrackedTable
+from orca.model.deploys.plans import PlacementPreview
+from orca.model.failover.reports import ChangeReport, CopyReport, PoolReport, SnapshotId
 from orca.model.ids import AllocationId, NodeId, ProjectName, ServiceId, display_name, split_service_id
-from orca.model.node import NodeFacts
-from orca.model.plan_view import PlacementPreview
+from orca.model.nodes.facts import NodeFacts
+from orca.model.replicas.allocation import TERMINAL_PHASES, Allocation, AllocationStatus, DesiredStatus, Phase
 from orca.model.units import WallMs
 
 _STEPS_MAX: Final = 20

@@ -8,10 +8,10 @@ from collections.abc import Iterable, Sequence
 from typing import Protocol
 
 from consensus.scheduler.serving_revision import serving_revision
-from consensus.state.records import JobResult, RevisionRecord, ServiceRecord
-from orca.model.allocation import Allocation, AllocationStatus, DesiredStatus, Phase
+from consensus.state.records.services import JobResult, RevisionRecord, ServiceRecord
 from orca.model.ids import AllocationId
-from orca.model.spec import RestartPolicy, ServiceSpec
+from orca.model.replicas.allocation import Allocation, AllocationStatus, DesiredStatus, Phase
+from orca.model.spec.service import RestartPolicy, ServiceSpec
 
 
 class Statuses(Protocol):

@@ -4,10 +4,10 @@ from collections.abc import Mapping
 
 import msgspec
 
-from orca.model.allocation import AllocationStatus
 from orca.model.ids import AllocationId, NodeId, ServiceId
-from orca.model.node import NodeFacts
-from orca.model.spec import RuntimeKind
+from orca.model.nodes.facts import NodeFacts
+from orca.model.replicas.allocation import AllocationStatus
+from orca.model.spec.service import RuntimeKind
 from orca.model.units import WallMs
 
 

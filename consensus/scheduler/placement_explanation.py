@@ -6,14 +6,14 @@ from consensus.scheduler.placement.feasible import check_node
 from consensus.scheduler.planner import placement_blocker
 from consensus.scheduler.reconciliation.update_order import effective_order
 from consensus.state.cluster import ServiceRecord
-from consensus.state.host_ties import home_of, host_tie
-from consensus.state.replicated_data.lookup import failover_group_of, group_of_service
-from orca.model.allocation import TERMINAL_PHASES, Allocation, DesiredStatus
-from orca.model.core_api_view import RolloutState
+from consensus.state.queries.replicated_data.lookup import failover_group_of, group_of_service
+from consensus.state.queries.services.host_ties import home_of, host_tie
 from orca.model.ids import NodeId, display_name, singleton_lease
-from orca.model.placement_and_drain_view import CopyLeft, CopyReason, NodeVerdict
-from orca.model.rollout_settings import UpdateOrder
-from orca.model.storage import local_volumes, pinned_volumes
+from orca.model.nodes.placement import CopyLeft, CopyReason, NodeVerdict
+from orca.model.replicas.allocation import TERMINAL_PHASES, Allocation, DesiredStatus
+from orca.model.services.views import RolloutState
+from orca.model.spec.rollout import UpdateOrder
+from orca.model.volumes.storage import local_volumes, pinned_volumes
 
 
 def node_verdicts(situation: SchedulingContext, fleet: NodeTable, record: ServiceRecord) -> tuple[NodeVerdict, ...]:

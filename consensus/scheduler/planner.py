@@ -28,20 +28,20 @@ from consensus.scheduler.reconciliation.reconcile import ReconcileResult, leftov
 from consensus.scheduler.reconciliation.rollout_progress import evaluate_rollout
 from consensus.scheduler.reconciliation.upcoming_replicas import slots_to_announce
 from consensus.scheduler.review_queue import ReviewQueue, may_idle
-from consensus.state.backup_queries import restore_hold
 from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.commands import CommitPlan, Eviction, Move, RolloutUpdate
-from consensus.state.records import JobResult, RevisionRecord
-from consensus.state.replicated_data.lookup import GroupRecord
-from consensus.state.volume_queries import describe_losses
-from orca.clock_rng_ids import IdSource
-from orca.model.allocation import TERMINAL_PHASES, Allocation, DesiredStatus
-from orca.model.core_api_view import RolloutState
+from consensus.state.queries.backups import restore_hold
+from consensus.state.queries.replicated_data.lookup import GroupRecord
+from consensus.state.queries.volumes.locations import describe_losses
+from consensus.state.records.services import JobResult, RevisionRecord
+from orca.model.deploys.plans import PlacementPreview
 from orca.model.ids import AllocationId, NodeId, ServiceId
-from orca.model.plan_view import PlacementPreview
-from orca.model.spec import ServiceSpec
-from orca.model.storage import local_volumes, volumes_of
+from orca.model.replicas.allocation import TERMINAL_PHASES, Allocation, DesiredStatus
+from orca.model.services.views import RolloutState
+from orca.model.spec.service import ServiceSpec
 from orca.model.units import WallMs
+from orca.model.volumes.storage import local_volumes, volumes_of
+from orca.timing.clock_rng_ids import IdSource
 
 AT_ONCE: Final = WallMs(0)
 """A wake-up time that has passed, even if the clock is set back."""

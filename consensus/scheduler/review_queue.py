@@ -11,9 +11,9 @@ from consensus.scheduler.context import SchedulingContext
 from consensus.scheduler.data_controllers import controller_of
 from consensus.scheduler.placement.service_groups import may_have_groups
 from consensus.scheduler.serving_revision import serving_revision
-from consensus.state.failover_records import FailoverGroup
-from consensus.state.records import ServiceRecord
-from consensus.state.tracked_table import ChangeReader, TrackedTable
+from consensus.state.records.failover import FailoverGroup
+from consensus.state.records.services import ServiceRecord
+from consensus.state.tables.tracked import ChangeReader, TrackedTable
 from orca.model.ids import NodeId, ProjectName, ServiceId, service_id, split_service_id
 from orca.model.units import WallMs
 

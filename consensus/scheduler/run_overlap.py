@@ -5,12 +5,12 @@ A run is started by the schedule, an event, `orca run`, or a deploy whose `befor
 
 from consensus.scheduler.job_results import Statuses, status_or_result
 from consensus.state.cluster import ClusterState, ServiceRecord
-from consensus.state.handlers.deploy_jobs import BEFORE, job_id
-from orca.model.allocation import TERMINAL_PHASES
-from orca.model.core_api_view import RolloutState
+from consensus.state.handlers.deploys.jobs import BEFORE, job_id
 from orca.model.ids import ServiceId, ServiceName, service_id
-from orca.model.job_derivation import DEPLOY_JOB, ONE_OFF, SCHEDULED, is_run
-from orca.model.spec import OverlapPolicy, ServiceSpec, WasmModule
+from orca.model.replicas.allocation import TERMINAL_PHASES
+from orca.model.services.views import RolloutState
+from orca.model.spec.job_derivation import DEPLOY_JOB, ONE_OFF, SCHEDULED, is_run
+from orca.model.spec.service import OverlapPolicy, ServiceSpec, WasmModule
 
 
 def schedule_of_run(state: ClusterState, run: ServiceSpec) -> ServiceRecord | None:

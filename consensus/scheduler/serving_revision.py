@@ -9,9 +9,9 @@ from collections.abc import Callable, Sequence
 
 import msgspec
 
-from consensus.state.records import RevisionRecord, ServiceRecord
-from orca.model.allocation import Allocation, DesiredStatus
-from orca.model.core_api_view import RolloutState
+from consensus.state.records.services import RevisionRecord, ServiceRecord
+from orca.model.replicas.allocation import Allocation, DesiredStatus
+from orca.model.services.views import RolloutState
 from orca.model.units import WallMs
 
 

@@ -52,30 +52,34 @@ from consensus.state.commands.restores import RestoreCommand
 from consensus.state.commands.spec_credentials import AddCredentialKey, EncryptRevisions
 from consensus.state.commands.sso import SsoCommand
 from consensus.state.commands.updates import UpdateCommand
-from consensus.state.drill import confine
-from consensus.state.handlers.acme_orders import apply_order
-from consensus.state.handlers.alerts import apply_alert
+from consensus.state.handlers.access.certificate_authorities import apply_authority
+from consensus.state.handlers.access.git_webhooks import apply_webhook
+from consensus.state.handlers.access.project_limits import check_limits, record_independent_projects
+from consensus.state.handlers.access.sso import apply_sso
+from consensus.state.handlers.access.tokens import apply_token
+from consensus.state.handlers.alerts.marks_and_rules import apply_alert
+from consensus.state.handlers.alerts.notifications import apply_notification
 from consensus.state.handlers.audit import apply_audit_event, record_audit, token_label
-from consensus.state.handlers.backups import apply_backup
-from consensus.state.handlers.certificate_authorities import apply_authority
+from consensus.state.handlers.backups.schedule import apply_backup
 from consensus.state.handlers.cluster_settings import apply_cluster_command
-from consensus.state.handlers.deploy_locks import apply_lock
+from consensus.state.handlers.deploys.locks import apply_lock
+from consensus.state.handlers.deploys.scaling import apply_autoscale
+from consensus.state.handlers.drill import confine
 from consensus.state.handlers.failover import apply_failover
 from consensus.state.handlers.following import apply_following, settle_followed
-from consensus.state.handlers.git_webhooks import apply_webhook
 from consensus.state.handlers.image_pins import pin_image
+from consensus.state.handlers.ingress.acme_orders import apply_order
+from consensus.state.handlers.ingress.public_address import apply_public_address
+from consensus.state.handlers.ingress.shared_domains import apply_domain, check_claims
 from consensus.state.handlers.leases import apply_lease
 from consensus.state.handlers.network import claim_subnet, set_tunnel
 from consensus.state.handlers.nodes import apply_node
-from consensus.state.handlers.notifications import apply_notification
 from consensus.state.handlers.plans import apply_plan
 from consensus.state.handlers.postgres import apply_postgres
 from consensus.state.handlers.previews import expire_preview, settle_previews
-from consensus.state.handlers.project_limits import check_limits, record_independent_projects
-from consensus.state.handlers.public_address import apply_public_address
 from consensus.state.handlers.quotas import apply_quota
-from consensus.state.handlers.restore_guard import check_not_restoring, check_not_updating, settle_restores
-from consensus.state.handlers.restores import apply_restore
+from consensus.state.handlers.restores.guard import check_not_restoring, check_not_updating, settle_restores
+from consensus.state.handlers.restores.phases import apply_restore
 from consensus.state.handlers.results_and_validation import (
     NAME_MAX,
     CommandRejected,
@@ -83,23 +87,19 @@ from consensus.state.handlers.results_and_validation import (
     check_text,
     check_time,
 )
-from consensus.state.handlers.scaling import apply_autoscale
 from consensus.state.handlers.secret_versions import settle_secret_versions
 from consensus.state.handlers.secrets import apply_secret
 from consensus.state.handlers.service_removal import expire_former_services
 from consensus.state.handlers.services import apply_service
-from consensus.state.handlers.shared_domains import apply_domain, check_claims
 from consensus.state.handlers.spec_credentials import add_credential_key, encrypt_revisions
-from consensus.state.handlers.sso import apply_sso
-from consensus.state.handlers.tokens import apply_token
-from consensus.state.handlers.updates import apply_update, settle_updates, skip_update
-from consensus.state.handlers.volume_cleanup import apply_cleanup
+from consensus.state.handlers.updates.phases import apply_update, settle_updates, skip_update
 from consensus.state.handlers.volume_moves import apply_move
-from consensus.state.handlers.volume_standbys import apply_standby
-from consensus.state.handlers.volumes import apply_volume
+from consensus.state.handlers.volumes.cleanup import apply_cleanup
+from consensus.state.handlers.volumes.file_standbys import apply_standby
+from consensus.state.handlers.volumes.locations import apply_volume
 from consensus.state.request_ids import REUSED, is_reused, record_digest
 from consensus.state.schema import explain_unfinished_upgrade, schema_of
-from consensus.state.schema_gates import SchemaGate
+from consensus.state.schema_changes import SchemaGate
 from orca.model.ids import LogIndex, RequestId, StateRevision
 
 type _Handler = Callable[[ClusterState, StateRevision, Any], HandlerResult]

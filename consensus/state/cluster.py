@@ -8,52 +8,44 @@ from typing import Any
 import msgspec
 
 from consensus.postgres.group import PostgresGroup
-from consensus.state.allocation_table import AllocationTable
-from consensus.state.failover_records import FailoverGroup
-from consensus.state.following_records import FollowedProject
-from consensus.state.preview_records import PreviewRecord
-from consensus.state.public_address_records import FloatingIpRecord, ZoneRecord
-from consensus.state.records import (
-    AlertMarkRecord,
+from consensus.state.records.access import (
     ApiTokenRecord,
     AuditRecord,
     AuthorityRecord,
-    BackupsRecord,
-    CertificateRecord,
-    ChannelRecord,
-    ClusterSettings,
-    DataKeyRecord,
-    DeployMark,
-    DrainRecord,
-    IssuerRecord,
     JoinTokenRecord,
-    LeaseRecord,
-    LockRecord,
-    NodeRecord,
-    NotificationRecord,
-    OrderRecord,
-    Outcome,
-    QuotaRecord,
     Redemption,
-    ReleaseRecord,
-    RemovedSpec,
-    RevisionRecord,
-    RevokedNode,
-    RolloutRecord,
-    SecretRecord,
-    ServiceRecord,
-    SilenceRecord,
     SsoUserRecord,
     WebhookRecord,
+)
+from consensus.state.records.acme_orders import IssuerRecord, OrderRecord
+from consensus.state.records.alerts import (
+    AlertMarkRecord,
+    ChannelRecord,
+    NotificationRecord,
+    SilenceRecord,
     notification_key,
 )
-from consensus.state.restore_records import FormerService, ProjectRestore
-from consensus.state.service_table import ServiceTable
-from consensus.state.transfer_records import LeftoverRecord, MoveRecord, StandbyRecord
-from consensus.state.update_records import UpdateRecord
-from consensus.state.volume_records import DataSettings, VolumeRecord
-from orca.model.allocation import Allocation, DesiredStatus
-from orca.model.custom_alert_rule import OwnRule
+from consensus.state.records.backups import BackupsRecord
+from consensus.state.records.cluster_settings import ClusterSettings
+from consensus.state.records.failover import FailoverGroup
+from consensus.state.records.following import FollowedProject
+from consensus.state.records.leases import LeaseRecord
+from consensus.state.records.nodes import CertificateRecord, DrainRecord, NodeRecord, RevokedNode
+from consensus.state.records.outcome import Outcome
+from consensus.state.records.previews import PreviewRecord
+from consensus.state.records.projects import DeployMark, LockRecord, QuotaRecord
+from consensus.state.records.public_address import FloatingIpRecord, ZoneRecord
+from consensus.state.records.restores import FormerService, ProjectRestore
+from consensus.state.records.secrets import DataKeyRecord, SecretRecord
+from consensus.state.records.services import ReleaseRecord, RemovedSpec, RevisionRecord, RolloutRecord, ServiceRecord
+from consensus.state.records.updates import UpdateRecord
+from consensus.state.records.volume_transfers import LeftoverRecord, MoveRecord, StandbyRecord
+from consensus.state.records.volumes import DataSettings, VolumeRecord
+from consensus.state.tables.allocations import AllocationTable
+from consensus.state.tables.services import ServiceTable
+from orca.model.access.roles_and_ca_states import AuthorityState
+from orca.model.access.sso import SsoRule
+from orca.model.alerts.custom_rules import OwnRule
 from orca.model.ids import (
     AllocationId,
     ChannelName,
@@ -69,10 +61,9 @@ from orca.model.ids import (
     TokenId,
     WebhookId,
 )
-from orca.model.roles_and_ca_states import AuthorityState
-from orca.model.secrets import certificate_secret
-from orca.model.spec import ServiceSpec
-from orca.model.sso import SsoRule
+from orca.model.replicas.allocation import Allocation, DesiredStatus
+from orca.model.secrets.references import certificate_secret
+from orca.model.spec.service import ServiceSpec
 from orca.model.units import WallMs
 
 REQUESTS_KEPT = 4_096

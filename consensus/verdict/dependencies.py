@@ -6,7 +6,7 @@ from consensus.state.cluster import ServiceRecord
 from orca.model.ids import ProjectName, ServiceId, service_id
 from orca.model.references.mentions import named_hosts
 from orca.model.references.resolution import ServiceNames
-from orca.model.spec import DependencyCondition
+from orca.model.spec.service import DependencyCondition
 
 
 def is_meant_to_serve(record: ServiceRecord) -> bool:

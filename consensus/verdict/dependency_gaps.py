@@ -7,9 +7,9 @@ from consensus.scheduler.failover.call_gaps import CallGaps
 from consensus.scheduler.failover.service_gaps import service_gaps
 from consensus.verdict.dependencies import Dependencies
 from consensus.verdict.loss import Loss
+from orca.model.failover.protection import GapKind, ProtectionGap
 from orca.model.ids import display_name
-from orca.model.protection import GapKind, ProtectionGap
-from orca.model.spec import ServiceSpec
+from orca.model.spec.service import ServiceSpec
 
 _LOSES_WRITES: Final = frozenset({GapKind.MEMORY, GapKind.CALL})
 

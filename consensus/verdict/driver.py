@@ -12,7 +12,7 @@ from consensus.verdict.dependencies import Dependencies
 from consensus.verdict.inputs import dependency_inputs, forecast_inputs
 from consensus.verdict.loss_gaps import Gaps, loss_gaps
 from consensus.verdict.views import Verdicts
-from orca.model.failover_view import FailoverView
+from orca.model.failover.views import FailoverView
 from orca.model.ids import ProjectName
 
 _REST_FACTOR: Final = 10

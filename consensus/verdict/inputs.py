@@ -12,9 +12,9 @@ from consensus.scheduler.observed_state import ObservedState
 from consensus.scheduler.placement.feasible import PublishedPort, Usage, published_ports
 from consensus.state.cluster import ClusterState
 from consensus.verdict.dependencies import is_meant_to_serve
-from orca.model.allocation import AllocationStatus
 from orca.model.ids import ProjectName
-from orca.model.node import NodeFacts
+from orca.model.nodes.facts import NodeFacts
+from orca.model.replicas.allocation import AllocationStatus
 
 
 def rival_projects(state: ClusterState, observed: ObservedState) -> set[ProjectName]:

@@ -17,18 +17,18 @@ from consensus.scheduler.data_controllers import controller_of
 from consensus.scheduler.forecast import Forecast
 from consensus.scheduler.observed_state import ObservedState
 from consensus.scheduler.placement.feasible import check_node
-from consensus.state.backup_queries import restore_hold
 from consensus.state.cluster import ClusterState, ServiceRecord
-from consensus.state.failover_records import FailoverGroup
-from consensus.state.replicated_data.lookup import group_failing_over_from, group_of_service
-from consensus.state.volume_queries import data_nodes
-from consensus.state.witnesses import relies_on_witness
+from consensus.state.queries.backups import restore_hold
+from consensus.state.queries.replicated_data.lookup import group_failing_over_from, group_of_service
+from consensus.state.queries.volumes.locations import data_nodes
+from consensus.state.queries.witnesses import relies_on_witness
+from consensus.state.records.failover import FailoverGroup
 from consensus.verdict.dependencies import is_meant_to_serve
-from orca.model.failover import CopyFault
+from orca.model.failover.reports import CopyFault
 from orca.model.ids import NodeId, ProjectName
-from orca.model.spec import ServiceSpec
-from orca.model.storage import Volume, local_volumes
+from orca.model.spec.service import ServiceSpec
 from orca.model.units import WallMs
+from orca.model.volumes.storage import Volume, local_volumes
 
 
 def possible_winners(state: ClusterState, lost: Set[NodeId]) -> range:

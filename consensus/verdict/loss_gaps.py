@@ -12,17 +12,17 @@ from consensus.scheduler.failover.volumes import FailoverProject, failover_proje
 from consensus.scheduler.forecast import projects_on
 from consensus.scheduler.observed_state import ObservedState
 from consensus.state.cluster import ClusterState
-from consensus.state.failover_records import FailoverGroup
-from consensus.state.host_ties import host_tie
-from consensus.state.replicated_data.lookup import group_of_service
-from consensus.state.witnesses import relies_on_witness, same_host
+from consensus.state.queries.replicated_data.lookup import group_of_service
+from consensus.state.queries.services.host_ties import host_tie
+from consensus.state.queries.witnesses import relies_on_witness, same_host
+from consensus.state.records.failover import FailoverGroup
 from consensus.verdict.dependencies import Dependencies
 from consensus.verdict.dependency_gaps import dependency_gaps
 from consensus.verdict.inputs import rival_projects
 from consensus.verdict.loss import Loss, possible_winners
+from orca.model.failover.protection import GapKind, ProtectionGap
 from orca.model.ids import NodeId, ProjectName, split_service_id
-from orca.model.protection import GapKind, ProtectionGap
-from orca.model.spec import Resources, ServiceSpec
+from orca.model.spec.service import Resources, ServiceSpec
 from orca.model.units import WallMs
 
 type Gaps = dict[ProjectName, list[ProtectionGap]]

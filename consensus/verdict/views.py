@@ -10,9 +10,9 @@ from consensus.scheduler.failover.protection import protection_of
 from consensus.scheduler.failover.status import failover_view
 from consensus.scheduler.failover.volumes import failover_projects
 from consensus.verdict.loss_gaps import Gaps, loss_gaps
-from orca.model.failover_view import FailoverView
+from orca.model.failover.protection import ProtectionLevel, protection_with
+from orca.model.failover.views import FailoverView
 from orca.model.ids import ProjectName
-from orca.model.protection import ProtectionLevel, protection_with
 
 
 class Verdicts:

@@ -6,7 +6,7 @@ from gossip.facts.config import FactsConfig
 from gossip.facts.frames import Delta
 from gossip.facts.writer_state import WriterState
 from orca.model.units import Instant
-from orca.token_bucket import TokenBucket
+from orca.timing.token_bucket import TokenBucket
 
 REQUEST_INTERVAL_S: Final = 0.5
 """Out-of-order pushes arrive in bursts; one request per writer in this interval is enough to fill the gap."""

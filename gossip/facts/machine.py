@@ -33,10 +33,10 @@ from gossip.facts.store import FactStore
 from gossip.facts.writer_state import DeltaFit, WriterState, item_bytes
 from gossip.swim_and_serf_messages import Address
 from gossip.transmit_queue import transmit_limit
-from orca.backoff import Backoff
-from orca.clock_rng_ids import Rng
 from orca.errors import InvalidRequestError, NotAvailableError, PayloadTooLargeError
 from orca.model.units import Instant
+from orca.timing.backoff import Backoff
+from orca.timing.clock_rng_ids import Rng
 
 SWEEP_S: Final = 1.0
 SWEEP_LATE_S: Final = 10.0

@@ -13,7 +13,7 @@ from collections import deque
 from typing import Final
 
 from gossip.swim_and_serf_messages import CoordinatePayload
-from orca.clock_rng_ids import Rng
+from orca.timing.clock_rng_ids import Rng
 
 DIMENSIONS: Final = 8
 ERROR_MAX: Final = 1.5

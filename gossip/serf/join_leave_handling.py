@@ -16,9 +16,9 @@ from gossip.serf.queries import Identity
 from gossip.serf.reconnect import Reconnector
 from gossip.serf.swim_member_interface import MemberView
 from gossip.swim_and_serf_messages import JoinIntent, LeaveIntent, SerfState
-from orca.clock_rng_ids import Rng
 from orca.errors import NotFoundError
 from orca.model.units import Instant
+from orca.timing.clock_rng_ids import Rng
 
 SAVED_PEERS_MAX: Final = 1024
 _NEVER: Final = Instant(float("inf"))

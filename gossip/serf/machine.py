@@ -50,9 +50,9 @@ from gossip.swim_and_serf_messages import (
     UserEvent,
 )
 from gossip.transmit_queue import TransmitQueue, transmit_limit
-from orca.clock_rng_ids import Rng
 from orca.errors import InvalidRequestError
 from orca.model.units import Instant
+from orca.timing.clock_rng_ids import Rng
 
 CONFLICTS_NOTED_MAX: Final = 256
 SWIM_LEAVE_TIMEOUTS: Final = 3

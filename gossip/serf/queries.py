@@ -21,9 +21,9 @@ from gossip.serf.member_table import Members, MemberStatus, SerfMember
 from gossip.serf.outbox import Outbox
 from gossip.serf.pending_queries import TIMEOUT_MAX_S, QueryTracker
 from gossip.swim_and_serf_messages import Address, Filter, NodeFilter, Query, QueryResponse, Relay, TagFilter
-from orca.clock_rng_ids import Rng
 from orca.errors import InvalidRequestError, NotAvailableError
 from orca.model.units import Instant
+from orca.timing.clock_rng_ids import Rng
 
 INTERNAL_PREFIX: Final = "_serf_"
 PING_QUERY: Final = "_serf_ping"

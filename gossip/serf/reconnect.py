@@ -15,9 +15,9 @@ from typing import Final, NamedTuple
 import msgspec
 
 from gossip.swim_and_serf_messages import Address
-from orca.backoff import Backoff
-from orca.clock_rng_ids import Rng
 from orca.model.units import Instant
+from orca.timing.backoff import Backoff
+from orca.timing.clock_rng_ids import Rng
 
 PERIOD_MIN_S: Final = 4.0
 PERIOD_MAX_S: Final = 30.0

@@ -15,8 +15,8 @@ from gossip.swim.probing import Probing
 from gossip.swim.push_pull import PushPuller
 from gossip.swim.state_transitions import StateTransitions
 from gossip.swim_and_serf_messages import Ack, Address, Alive, Dead, IndirectPing, Nack, Ping, Suspect, User
-from orca.clock_rng_ids import Rng
 from orca.model.units import Instant
+from orca.timing.clock_rng_ids import Rng
 
 
 class Swim:

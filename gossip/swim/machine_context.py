@@ -13,8 +13,8 @@ from gossip.swim.members import Member, MemberState, MemberTable
 from gossip.swim.timers import Timers
 from gossip.swim_and_serf_messages import Address, Alive, PacketMessage, StateUpdate, StreamMessage
 from gossip.transmit_queue import TransmitQueue, transmit_limit
-from orca.clock_rng_ids import Rng
 from orca.model.units import Instant
+from orca.timing.clock_rng_ids import Rng
 
 CRC_PROTOCOL: Final = 5
 COMPOUND_HEAD_BYTES: Final = 2

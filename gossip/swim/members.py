@@ -6,8 +6,8 @@ from collections.abc import Callable, Iterator
 import msgspec
 
 from gossip.swim_and_serf_messages import Address
-from orca.clock_rng_ids import Rng
 from orca.model.units import Instant
+from orca.timing.clock_rng_ids import Rng
 
 
 class MemberState(enum.Enum):

@@ -40,10 +40,10 @@ from node.cluster.pki.setup import StartupTrust
 from node.cluster.session_lookup import session_lookup_feature
 from node.cluster.setup import ClusterServices
 from node.cluster.witness_role import starts_as_witness
-from node.core.clock_and_ids import SystemIds
-from node.core.egress import Egress
-from node.core.observed_state_watch import WatchedObservedTable
-from node.core.supervisor import start_supervised
+from node.core.clock.real_clock import SystemIds
+from node.core.network.egress import Egress
+from node.core.state.observed_state_watch import WatchedObservedTable
+from node.core.tasks.supervisor import start_supervised
 from node.feature import Counters, Feature, NodeContext
 from node.ingress.setup import Ingress
 from node.mesh.stream_purpose import Purpose
@@ -69,10 +69,10 @@ from node.workloads.setup import Workloads
 from node.workloads.trials.trial import Trials
 from orca.client.node_discovery import SOCKET_NAME
 from orca.config import NodeConfig
-from orca.model.core_api_view import NodeView
-from orca.model.event import EventKind
-from orca.model.node import HeldPort
-from orca.uninstall_files import REPORT, REQUEST
+from orca.host.uninstall_files import REPORT, REQUEST
+from orca.model.events import EventKind
+from orca.model.nodes.facts import HeldPort
+from orca.model.services.views import NodeView
 
 
 class Agent:

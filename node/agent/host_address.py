@@ -16,8 +16,8 @@ import msgspec
 import structlog
 import trio
 
-from node.core.listen_addresses import CONTAINER_INTERFACES, routed_address, with_addresses
-from node.core.polling import sleep_until_poll
+from node.core.clock.polling import sleep_until_poll
+from node.core.network.listen_addresses import CONTAINER_INTERFACES, routed_address, with_addresses
 from node.ingress.interface_addresses import InterfaceAddress, list_addresses
 from node.store.lmdb_environment import Environment
 from node.store.transaction import Database

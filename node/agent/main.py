@@ -22,8 +22,8 @@ from node.agent.reload import finish_connections_in_child, reap_predecessors, re
 from node.agent.systemd_notify import notifier
 from node.cluster.pki.setup import StartupTrust
 from node.cluster.witness_role import prepare_role
-from node.core.clock_and_ids import SystemClock, SystemIds
-from node.core.logging import configure_logging
+from node.core.clock.real_clock import SystemClock, SystemIds
+from node.core.monitoring.logging import configure_logging
 from node.proxy.transport.listening_sockets import close_unused_sockets
 from node.proxy.transport.socket_handoff import socket_handoff
 from node.store.data_directory import DataDirectory
@@ -32,9 +32,9 @@ from node.store.node_identity import check_not_half_restored, read_identity
 from node.store.raft_log_store import FileLogStore
 from orca.client.node_discovery import default_data_dir
 from orca.config import NodeConfig
-from orca.model.backup import RestoreOptions
-from orca.model.core_api_view import NodeView
-from orca.model.join_token import JoinOptions
+from orca.model.access.join_token import JoinOptions
+from orca.model.backups.views import RestoreOptions
+from orca.model.services.views import NodeView
 
 _log = structlog.get_logger("orca.node")
 _ServeNode = Callable[..., Awaitable[None]]

@@ -11,8 +11,8 @@ import structlog
 from node.store.node_identity import Identity
 from orca.build_commit import commit
 from orca.config import NodeConfig
-from orca.model.core_api_view import NodeView
-from orca.model.node import WITNESS_REFUSAL, NodeFacts
+from orca.model.nodes.facts import WITNESS_REFUSAL, NodeFacts
+from orca.model.services.views import NodeView
 from orca.model.units import Bytes, MilliCpu
 from orca.version import VERSION
 

@@ -15,7 +15,7 @@ from node.cluster.fact_publisher import LocalNode
 from node.ingress.setup import Ingress
 from node.proxy.server import ProxyServer
 from node.proxy.transport.socket_handoff import socket_handoff
-from orca.child_processes import run_program
+from orca.host.child_processes import run_program
 
 _log = structlog.get_logger("orca.node")
 LEFT_LINGER_S: Final = 0.5

@@ -1,10 +1,10 @@
 """Describe what a node that is being uninstalled has of its cluster's data. No I/O."""
 
 from consensus.state.cluster import ClusterState
-from consensus.state.replicated_data.lookup import group_of_volumes
-from consensus.state.volume_groups import owners
+from consensus.state.queries.replicated_data.lookup import group_of_volumes
+from consensus.state.queries.volumes.groups import owners
+from orca.host.uninstall_files import UninstallReport
 from orca.model.ids import NodeId, ProjectName
-from orca.uninstall_files import UninstallReport
 
 
 def uninstall_report(state: ClusterState, node: NodeId, *, has_containers: bool) -> UninstallReport:

@@ -12,13 +12,13 @@ groups by service or member, so 40 replicas or 40 observers produce one alert. A
 as a crash loop.
 
 Alert text (`templates.py`, `possible_causes.py`) comes from templates over counts, names and exit codes. Untrusted
-text, such as runtime messages, is only quoted, after `node.core.redaction`. Firing alerts then get an impact, a
+text, such as runtime messages, is only quoted, after `node.core.secrets.redaction`. Firing alerts then get an impact, a
 headline and a summary (`diagnosis`, `summaries`). Status reads them from `alert_snapshot.py`.
 
 A failed node inhibits every alert that concerns only that node, since 40 alerts about its replicas would add nothing.
 An inhibiting alert lists the alerts that it replaces.
 
-Acknowledgements, manual resolutions and silences are desired state (`consensus.state.handlers.alerts`), which
+Acknowledgements, manual resolutions and silences are desired state (`consensus.state.handlers.alerts.marks_and_rules`), which
 `acknowledgements.py` merges into the response. A manual resolution also affects evaluation: earlier events no longer
 count, and later ones start from zero.
 

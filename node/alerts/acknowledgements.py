@@ -8,9 +8,10 @@ from collections.abc import Iterable, Mapping
 
 import msgspec
 
-from consensus.state.records import AlertActionRecord, AlertMarkRecord, NodeRecord, SilenceRecord
+from consensus.state.records.alerts import AlertActionRecord, AlertMarkRecord, SilenceRecord
+from consensus.state.records.nodes import NodeRecord
 from node.alerts.rule_engine import service_of
-from orca.model.alert import AlertDeed, AlertState, AlertView, SilenceView
+from orca.model.alerts.views import AlertDeed, AlertState, AlertView, SilenceView
 from orca.model.ids import NodeId, split_service_id
 from orca.model.units import WallMs
 

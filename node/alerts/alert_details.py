@@ -15,9 +15,9 @@ from node.alerts.summaries.summarizer import note_of
 from node.api.caller import Caller
 from node.api.query_param_types import AlertCausesQuery
 from orca.errors import ForbiddenError
-from orca.model.alert import AlertCausesReply, AlertProse, AlertState, CauseRanking, DiagnosisReply, RankedBy
+from orca.model.alerts.incident_report import IncidentReport
+from orca.model.alerts.views import AlertCausesReply, AlertProse, AlertState, CauseRanking, DiagnosisReply, RankedBy
 from orca.model.ids import ServiceId, split_service_id
-from orca.model.incident_report import IncidentReport
 
 MODEL_WAIT_S: Final = 25.0
 """Afterwards the response says that the summary is pending, and the model goes on."""

@@ -7,9 +7,9 @@ from typing import Final
 import structlog
 import trio
 
-from node.core.wakeup import Wakeup
+from node.core.tasks.wakeup import Wakeup
 from orca.errors import OrcaError
-from orca.model.alert import AlertState, AlertView
+from orca.model.alerts.views import AlertState, AlertView
 
 FRESH_S: Final = 0.5
 PAUSE_TIMES: Final = 9

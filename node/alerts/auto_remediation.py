@@ -11,14 +11,14 @@ from node.alerts.remediation_policy import ACTOR, HOUR_MS, allowed, candidates
 from node.alerts.service_interfaces import ServiceChanges
 from node.api.audit_reader import AuditLog
 from node.api.caller import Caller
-from orca.clock_rng_ids import Clock
 from orca.config import AutoRemediateSection
 from orca.errors import OrcaError
-from orca.model.alert import AlertState
-from orca.model.core_api_view import DeployRequest, RestartRequest, RollbackRequest, ScaleRequest
-from orca.model.remedy import Remedy, RemedyAction
-from orca.model.roles_and_ca_states import ApiRole
+from orca.model.access.roles_and_ca_states import ApiRole
+from orca.model.alerts.remedies import Remedy, RemedyAction
+from orca.model.alerts.views import AlertState
+from orca.model.deploys.requests import DeployRequest, RestartRequest, RollbackRequest, ScaleRequest
 from orca.model.units import WallMs
+from orca.timing.clock_rng_ids import Clock
 
 INTERVAL_S: Final = 15.0
 AUDIT_RECORDS_MAX: Final = 200

@@ -9,7 +9,7 @@ import trio
 from node.alerts.rule_engine import RULES_OF, raises
 from node.store.event_log import EventLog
 from orca.errors import OrcaError
-from orca.model.event import CLUSTER_KINDS, NodeEvent
+from orca.model.events import CLUSTER_KINDS, NodeEvent
 
 PAUSES_S: Final = (10.0, 25.0)
 """The second evaluation comes after the longest hold time."""

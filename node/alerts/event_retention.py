@@ -11,11 +11,11 @@ from typing import Final
 
 from node.alerts.rule_engine import Unit, cases_of, cleared_units, raises, unit_of
 from node.alerts.scheduled_runs import schedule_of
-from node.core.event_retention_interface import RETAINED_BYTES_MAX
+from node.core.alerts.event_retention_interface import RETAINED_BYTES_MAX
 from node.monitoring.alert_rules import RULES, SPECS
 from node.monitoring.alert_rules.spec import RuleSpec
-from orca.model.alert import AlertRule
-from orca.model.event import EventKind, NodeEvent
+from orca.model.alerts.views import AlertRule
+from orca.model.events import EventKind, NodeEvent
 
 EVENTS_MAX: Final = 12
 """Per replica in one case."""

@@ -2,8 +2,8 @@
 
 import msgspec
 
-from orca.model.alert import AlertRule
-from orca.model.event import VolumeSize
+from orca.model.alerts.views import AlertRule
+from orca.model.events import VolumeSize
 
 
 class Finding(msgspec.Struct, frozen=True, kw_only=True):

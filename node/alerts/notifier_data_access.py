@@ -13,17 +13,17 @@ from node.alerts.on_demand_evaluation import AlertQueries
 from node.cluster.membership import Membership
 from node.cluster.replication.quorum_api_operations import Quorum
 from node.cluster.secrets import SecretValues
-from node.core.announcement import Announcement
-from node.core.event_identity import Record
-from node.core.redaction import without_secrets
-from node.core.state_freshness import StateReader
+from node.core.alerts.announcement import Announcement
+from node.core.monitoring.event_identity import Record
+from node.core.secrets.redaction import without_secrets
+from node.core.state.freshness import StateReader
 from node.monitoring.event_feed import EventFeed
 from orca.errors import OrcaError
-from orca.model.alert import AlertView, Overview
-from orca.model.event import EventKind, NodeEvent, Severity
+from orca.model.alerts.views import AlertView, Overview
+from orca.model.events import EventKind, NodeEvent, Severity
 from orca.model.ids import ProjectName, SecretId, ServiceName, service_id, split_service_id
-from orca.model.member_view import MemberView
-from orca.model.quorum_view import QuorumReply
+from orca.model.nodes.members import MemberView
+from orca.model.nodes.quorum import QuorumReply
 
 
 @dataclass(frozen=True)

@@ -8,8 +8,8 @@ from typing import Final
 import msgspec
 import trio
 
-from consensus.state.releases import is_safe_rollback
-from consensus.state.traffic_claims import REMEDIATION_ACTOR
+from consensus.state.queries.ingress.traffic_claims import REMEDIATION_ACTOR
+from consensus.state.queries.services.releases import is_safe_rollback
 from node.alerts.acknowledgements import resolutions, with_operator_actions
 from node.alerts.diagnosis.driver import Diagnoser, Situation
 from node.alerts.diagnosis.history import with_kept_diagnosis
@@ -23,21 +23,16 @@ from node.alerts.summaries.summarizer import Summarizer, note_of
 from node.api.caller import Caller
 from node.api.query_param_types import EVENTS_LIMIT_MAX, EventsQuery
 from node.cluster.membership import Membership
-from node.core.callback_hooks import Hook
+from node.core.tasks.callback_hooks import Hook
 from node.monitoring.event_merge import merge_events
 from node.monitoring.event_queries import EventQueries
 from orca.errors import NotFoundError, OrcaError
-from orca.model.alert import (
-    AlertsReply,
-    AlertState,
-    AlertView,
-    Overview,
-)
-from orca.model.core_api_view import EventsReply
-from orca.model.event import EventKind, NodeEvent
+from orca.model.alerts.remedies import RemediesReply, Remedy
+from orca.model.alerts.views import AlertsReply, AlertState, AlertView, Overview
+from orca.model.events import EventKind, NodeEvent
 from orca.model.ids import NodeId, ServiceId, SpecRevision, split_service_id
-from orca.model.remedy import RemediesReply, Remedy
-from orca.model.spec import ServiceSpec
+from orca.model.monitoring.views import EventsReply
+from orca.model.spec.service import ServiceSpec
 
 KEPT_READ_S: Final = 2.0
 EARLIER_PAGES_MAX: Final = 4

@@ -11,17 +11,17 @@ from consensus.state.commands.alerts import (
     SilenceAlerts,
 )
 from consensus.state.handlers.results_and_validation import TIME_MS_MAX
-from consensus.state.records import AlertMarkRecord, SilenceRecord
+from consensus.state.records.alerts import AlertMarkRecord, SilenceRecord
 from node.alerts.acknowledgements import silence_view
 from node.cluster.node_admin_and_placement import find_node
-from node.core.proposer import Proposer
-from node.core.service_lookup import require_service
-from node.core.state_freshness import StateReader
+from node.core.services.lookup import require_service
+from node.core.state.freshness import StateReader
+from node.core.state.proposer import Proposer
 from orca.errors import InvalidRequestError, NotFoundError
-from orca.model.alert import AcknowledgeRequest, ResolveRequest, SilenceRequest, SilencesReply, SilenceView
-from orca.model.custom_alert_rule import OwnRulesReply, OwnRulesRequest, metric_fault
+from orca.model.access.roles_and_ca_states import Author
+from orca.model.alerts.custom_rules import OwnRulesReply, OwnRulesRequest, metric_fault
+from orca.model.alerts.views import AcknowledgeRequest, ResolveRequest, SilenceRequest, SilencesReply, SilenceView
 from orca.model.ids import ProjectName, RequestId, SilenceId
-from orca.model.roles_and_ca_states import Author
 from orca.model.units import WallMs, format_duration
 
 SILENCE_S_MAX: Final = 366 * 86_400.0

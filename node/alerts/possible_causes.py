@@ -11,9 +11,9 @@ import msgspec
 
 from node.alerts.finding_type import Finding
 from node.monitoring.alert_rules import SPECS
-from orca.commit_outcome import Obstacle
-from orca.model.alert import AlertRule, CauseKind, PossibleCause
-from orca.model.failure_hints import split_hint
+from orca.git.commit_outcome import Obstacle
+from orca.model.alerts.views import AlertRule, CauseKind, PossibleCause
+from orca.model.replicas.failure_hints import split_hint
 from orca.model.units import format_bytes
 
 CAUSES_MAX: Final = 4

@@ -8,9 +8,9 @@ from typing import Final
 
 import msgspec
 
-from node.core.redaction import quotable, quotable_actor
-from orca.model.alert import AlertView, EarlierRun
-from orca.model.event import EventKind, NodeEvent
+from node.core.secrets.redaction import quotable, quotable_actor
+from orca.model.alerts.views import AlertView, EarlierRun
+from orca.model.events import EventKind, NodeEvent
 from orca.model.units import format_duration
 
 RUNS_MAX: Final = 3

@@ -8,15 +8,15 @@ so the limits survive a leader change.
 from collections.abc import Iterable, Sequence
 from typing import Final
 
-from consensus.state.traffic_claims import REMEDIATION_ACTOR
+from consensus.state.queries.ingress.traffic_claims import REMEDIATION_ACTOR
 from node.alerts.diagnosis.impact.assessment import harm_of
 from node.alerts.remedies import services_to_fix
 from orca.config import AutoRemediateSection
-from orca.model.alert import AlertState, AlertView
-from orca.model.event import Severity
+from orca.model.access.api_tokens_and_audit import AuditView
+from orca.model.alerts.remedies import Remedy
+from orca.model.alerts.views import AlertState, AlertView
+from orca.model.events import Severity
 from orca.model.ids import display_name
-from orca.model.remedy import Remedy
-from orca.model.token_audit_view import AuditView
 from orca.model.units import WallMs
 
 ACTOR: Final = REMEDIATION_ACTOR

@@ -21,13 +21,13 @@ from typing import Final
 from msgspec.structs import replace
 
 from node.monitoring.alert_rules import RULES
-from orca.model.alert import AlertRule, AlertState, AlertView, CauseKind, EvidenceKind
-from orca.model.core_api_view import ServiceView
+from orca.model.alerts.incident_evidence import ChangeSupport
+from orca.model.alerts.remedies import CauseFix, Remedy, RemedyAction
+from orca.model.alerts.views import AlertRule, AlertState, AlertView, CauseKind, EvidenceKind
 from orca.model.ids import ServiceId, SpecRevision, display_name
-from orca.model.incident_evidence import ChangeSupport
-from orca.model.remedy import CauseFix, Remedy, RemedyAction
-from orca.model.rollout_settings import DeployStrategy
-from orca.model.spec import ServiceSpec
+from orca.model.services.views import ServiceView
+from orca.model.spec.rollout import DeployStrategy
+from orca.model.spec.service import ServiceSpec
 from orca.model.units import Bytes, format_bytes
 
 MEMORY_BYTES_MAX: Final = 2**36

@@ -4,8 +4,8 @@ from collections.abc import Iterable
 
 from node.monitoring.alert_rules import RULES
 from node.monitoring.alert_rules.spec import RuleSpec, SubjectKind, ThresholdRule
-from orca.model.alert import AlertRule, RuleView
-from orca.model.event import EventKind, Severity
+from orca.model.alerts.views import AlertRule, RuleView
+from orca.model.events import EventKind, Severity
 from orca.model.units import format_duration
 
 

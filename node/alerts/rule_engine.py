@@ -15,15 +15,15 @@ from node.alerts.possible_causes import possible_causes
 from node.alerts.previous_occurrence import CHANGES, RUNS_MAX, Occurrence, change_before_end
 from node.alerts.scheduled_runs import ends_failure, schedule_of
 from node.alerts.templates import facts_of
-from node.core.event_identity import event_subject, failure_reason, is_out_of_memory
-from node.core.redaction import quotable
+from node.core.monitoring.event_identity import event_subject, failure_reason, is_out_of_memory
+from node.core.secrets.redaction import quotable
 from node.monitoring.alert_rules import RULES
 from node.monitoring.alert_rules.spec import RuleSpec, SubjectKind
-from orca.model.alert import AlertRule, AlertState, AlertView, EarlierRun
-from orca.model.custom_alert_rule import CUSTOM_RULE_PREFIX
-from orca.model.event import EventKind, NodeEvent, Severity
+from orca.model.alerts.custom_rules import CUSTOM_RULE_PREFIX
+from orca.model.alerts.views import AlertRule, AlertState, AlertView, EarlierRun
+from orca.model.events import EventKind, NodeEvent, Severity
 from orca.model.ids import AllocationId, NodeId, ServiceId, display_name
-from orca.model.run_names import deploy_jobs_of
+from orca.model.services.run_names import deploy_jobs_of
 from orca.model.units import WallMs, is_in_future
 
 QUOTES_MAX: Final = 5

@@ -7,11 +7,11 @@ their `subject`.
 import re
 from typing import Final
 
-from orca.model.alert import AlertView
-from orca.model.event import EventKind, NodeEvent
+from orca.model.alerts.views import AlertView
+from orca.model.events import EventKind, NodeEvent
 from orca.model.ids import ServiceId
-from orca.model.job_derivation import CRON_ACTOR
-from orca.model.run_names import owner_of
+from orca.model.services.run_names import owner_of
+from orca.model.spec.job_derivation import CRON_ACTOR
 
 _SCHEDULED: Final = re.compile(r"-2\d{11}(?:\d\d-[0-9a-f]{6})?$")
 _MANUAL: Final = re.compile(r"-run-[0-9a-f]{6}$")

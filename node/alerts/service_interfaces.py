@@ -2,20 +2,18 @@
 
 from typing import Protocol
 
-from orca.model.core_api_view import (
+from orca.model.access.roles_and_ca_states import Author
+from orca.model.deploys.requests import (
     ChangeReply,
     DeployRequest,
     HistoryReply,
     RestartRequest,
     RollbackRequest,
     ScaleRequest,
-    ServiceReply,
-    ServicesReply,
-    StatusReply,
 )
 from orca.model.ids import ProjectName, ServiceId, SpecRevision
-from orca.model.roles_and_ca_states import Author
-from orca.model.spec import ServiceSpec
+from orca.model.services.views import ServiceReply, ServicesReply, StatusReply
+from orca.model.spec.service import ServiceSpec
 
 
 class ServiceReads(Protocol):

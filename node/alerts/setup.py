@@ -34,7 +34,7 @@ from node.alerts.summaries.local_writer import LocalWriter
 from node.alerts.summaries.summarizer import Summarizer, Writer
 from node.api.routing import routes_of
 from node.cluster.setup import ClusterServices
-from node.core.announcement import Announcement
+from node.core.alerts.announcement import Announcement
 from node.feature import Feature, NodeContext
 from node.mesh.stream_purpose import Purpose
 from node.monitoring.event_feed import EventFeed
@@ -42,7 +42,7 @@ from node.monitoring.setup import Monitoring
 from node.network.tunnel.controller import Tunnels
 from node.workloads.setup import Workloads
 from orca.config import AiSection
-from orca.model.alert import AlertState
+from orca.model.alerts.views import AlertState
 
 
 def alerts_feature(  # noqa: PLR0913 - injected dependencies

@@ -7,10 +7,10 @@ from collections.abc import Callable, Iterable
 import trio
 
 from consensus.state.cluster import AuditRecord, ClusterState
-from node.core.proposer import Log
+from node.core.state.proposer import Log
+from orca.model.access.api_tokens_and_audit import AuditView
 from orca.model.ids import LogIndex
-from orca.model.node import NodeFacts
-from orca.model.token_audit_view import AuditView
+from orca.model.nodes.facts import NodeFacts
 from orca.model.units import WallMs
 
 SCAN_BATCH = 1_000

@@ -16,11 +16,11 @@ import trio
 
 from consensus.state.commands import RecordAuditEvent
 from node.api.caller import Caller
-from orca.clock_rng_ids import Clock, IdSource
 from orca.errors import NotAvailableError, OrcaError
+from orca.model.access.roles_and_ca_states import Author
 from orca.model.ids import RequestId
-from orca.model.roles_and_ca_states import Author
 from orca.model.units import Instant, WallMs
+from orca.timing.clock_rng_ids import Clock, IdSource
 
 WINDOW_S: Final = 60.0
 KINDS_MAX: Final = 30

@@ -4,7 +4,7 @@ from ipaddress import IPv6Address, ip_address
 from typing import Final
 
 from orca.model.units import Instant
-from orca.token_bucket import TokenBucket
+from orca.timing.token_bucket import TokenBucket
 
 BURST: Final = 10
 """Failures per address that get a normal error response; enough for a user who mistypes a token."""

@@ -21,10 +21,10 @@ from node.api.local_access.policy import RELAYED, UNIDENTIFIED, LocalClient, Loo
 from node.api.token_management import ApiTokens
 from orca.errors import ForbiddenError, OrcaError, RateLimitedError, UnauthorizedError
 from orca.http import Request
-from orca.model.api_token import is_session_token, parse_api_token
+from orca.model.access.api_token import is_session_token, parse_api_token
+from orca.model.access.roles_and_ca_states import ApiRole
+from orca.model.access.sessions import RELAY_HEADER
 from orca.model.ids import NodeId
-from orca.model.roles_and_ca_states import ApiRole
-from orca.model.session_view import RELAY_HEADER
 from orca.model.units import Instant
 
 RECHECK_S: Final = 1.0

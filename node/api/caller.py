@@ -6,11 +6,11 @@ from collections.abc import Awaitable, Callable
 import msgspec
 
 from consensus.state.cluster import ClusterState
-from consensus.state.preview_names import SEPARATOR, is_within, preview_name_problem, with_previews
+from consensus.state.queries.access.preview_names import SEPARATOR, is_within, preview_name_problem, with_previews
 from node.api.local_access.policy import LocalClient
 from orca.errors import ForbiddenError, OrcaError
+from orca.model.access.roles_and_ca_states import ApiRole, Author, TokenGrant
 from orca.model.ids import ProjectName, ServiceId, TokenId, split_service_id
-from orca.model.roles_and_ca_states import ApiRole, Author, TokenGrant
 
 _RANKS = {ApiRole.VIEWER: 1, ApiRole.DEPLOYER: 2, ApiRole.ADMIN: 3}
 

@@ -32,8 +32,8 @@ from node.api.routing import (
 )
 from node.api.stream_revocation import until_revoked
 from node.api.tracing import trace_request
-from node.core.state_freshness import StateReader
-from node.core.trace_spans import Tracer
+from node.core.monitoring.trace_spans import Tracer
+from node.core.state.freshness import StateReader
 from orca.errors import (
     InvalidRequestError,
     MethodNotAllowedError,

@@ -6,8 +6,8 @@ import msgspec
 
 from node.api.caller import Caller, caller_of
 from orca.errors import UNREADABLE, ForbiddenError, PeerProtocolError, UnauthorizedError
+from orca.model.access.roles_and_ca_states import ApiRole, TokenGrant
 from orca.model.ids import NodeId, ProjectName, StateRevision, TokenId
-from orca.model.roles_and_ca_states import ApiRole, TokenGrant
 
 BYTES_MAX: Final = 32 * 1024
 

@@ -16,7 +16,7 @@ from orca.errors import (
     UnauthorizedError,
     UnsupportedMediaTypeError,
 )
-from orca.model.event import NodeEvent
+from orca.model.events import NodeEvent
 
 JSON: Final = "application/json"
 REF: Final = "#/components/schemas/{name}"

@@ -14,15 +14,15 @@ import trio
 
 from node.api.caller import Caller
 from node.api.forwarded_identity import encode_identity
-from node.core.state_freshness import StateReader
+from node.core.state.freshness import StateReader
 from orca.client.api import NodeClient
 from orca.client.liveness import WatchedStream
 from orca.client.node_discovery import NodeAddress
 from orca.errors import NodeUnreachableError, OrcaError
 from orca.http import Connect
-from orca.model.core_api_view import NodeSilence
 from orca.model.ids import NodeId
-from orca.model.member_view import MemberView
+from orca.model.nodes.members import MemberView
+from orca.model.observation import NodeSilence
 from orca.model.units import format_duration
 
 CONNECT_S: Final = 3.0

@@ -13,8 +13,8 @@ import msgspec
 from node.api.caller import Caller
 from node.api.query_param_types import ProjectQuery, ProjectReadQuery
 from orca.errors import ForbiddenError, UnauthorizedError
+from orca.model.access.roles_and_ca_states import ApiRole
 from orca.model.ids import ProjectName, ServiceId, split_service_id
-from orca.model.roles_and_ca_states import ApiRole
 
 _ROLE_NAMES: Final = {ApiRole.VIEWER: "a viewer", ApiRole.DEPLOYER: "a deployer", ApiRole.ADMIN: "an admin"}
 VIEWER, DEPLOYER, ADMIN = ApiRole.VIEWER, ApiRole.DEPLOYER, ApiRole.ADMIN

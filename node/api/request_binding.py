@@ -9,8 +9,8 @@ import msgspec
 
 from consensus.state.handlers.results_and_validation import NAME_MAX
 from consensus.state.request_ids import REUSED, bound_id, first_actor, is_reused, owner_of
-from node.core.proposer import RESERVED_PREFIXES
-from node.core.state_freshness import StateReader
+from node.core.state.freshness import StateReader
+from node.core.state.proposer import RESERVED_PREFIXES
 from orca.errors import UNREADABLE, ConflictError
 from orca.http import Request
 from orca.model.ids import RequestId

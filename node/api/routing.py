@@ -29,7 +29,7 @@ from orca.errors import (
     UnsupportedMediaTypeError,
 )
 from orca.http import Reply, Request, Response
-from orca.model.roles_and_ca_states import Author
+from orca.model.access.roles_and_ca_states import Author
 
 JSON: Final = "application/json"
 JSON_BYTES_MAX: Final = 8 * 2**20

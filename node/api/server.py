@@ -21,8 +21,8 @@ from node.api.error_responses import failure_response
 from node.api.forwarded_identity import decode_identity
 from orca.errors import AddressInUseError, NotAvailableError
 from orca.http import HttpLimits, error_response, listen_unix, serve_http
+from orca.model.access.sessions import RELAY_ALPN
 from orca.model.ids import NodeId
-from orca.model.session_view import RELAY_ALPN
 
 CONNECTIONS_MAX: Final = 512
 REFUSAL_TIMEOUT_S: Final = 1.0

@@ -12,25 +12,27 @@ from typing import Any, Final
 
 import msgspec
 
-from orca.model.allowed_hosts import private_entries
-from orca.model.build import BuildOptions
-from orca.model.container_options import BlockIo, ContainerOptions, DeviceRequest, Hook
-from orca.model.core_api_view import DeployRequest, ImageBuild
-from orca.model.failover import FailoverSpec, HistorySpec
-from orca.model.gpu import GpuRequest
-from orca.model.healthcheck import Healthcheck
-from orca.model.ingress import IngressSpec, RelayedPort, TlsSpec
-from orca.model.mount_options import MountOptions
-from orca.model.network_options import AddressPool, NetworkAttachment, NetworkDefinition, NetworkOptions
+from orca.model.deploys.requests import DeployRequest
+from orca.model.failover.settings import FailoverSpec, HistorySpec
+from orca.model.images.build import BuildOptions
+from orca.model.images.build_request import ImageBuild
+from orca.model.images.registry_credentials import RegistryCredentials
+from orca.model.network.allowed_hosts import private_entries
 from orca.model.postgres import PostgresSpec
-from orca.model.preview import CopyRequest
-from orca.model.registry_credentials import RegistryCredentials
-from orca.model.rollout_settings import DeploySpec, JobSpec
-from orca.model.route_rules import AskSpec, RateSpec, RedirectSpec, RouteRules
-from orca.model.scaling import ScaleSpec
+from orca.model.previews import CopyRequest
 from orca.model.sources.directories import Checkout, Permissions, Seed
 from orca.model.sources.variables import Choices, Definition, ProjectVariables, RememberedFile, TrackedValue
-from orca.model.spec import (
+from orca.model.spec.container_options import BlockIo, ContainerOptions, DeviceRequest, Hook
+from orca.model.spec.file_standby import StandbySpec
+from orca.model.spec.gpu import GpuRequest
+from orca.model.spec.healthcheck import Healthcheck
+from orca.model.spec.ingress import IngressSpec, RelayedPort, TlsSpec
+from orca.model.spec.mount_options import MountOptions
+from orca.model.spec.network_options import AddressPool, NetworkAttachment, NetworkDefinition, NetworkOptions
+from orca.model.spec.rollout import DeploySpec, JobSpec
+from orca.model.spec.route_rules import AskSpec, RateSpec, RedirectSpec, RouteRules
+from orca.model.spec.scaling import ScaleSpec
+from orca.model.spec.service import (
     ContainerImage,
     DependencySpec,
     DisconnectSpec,
@@ -55,10 +57,9 @@ from orca.model.spec import (
     Ulimit,
     WasmModule,
 )
-from orca.model.standby_setting import StandbySpec
+from orca.model.spec.volume_backup import SavingSpec
 from orca.model.updates.progress import RehearsalRequest
 from orca.model.updates.setting import UpdateSetting
-from orca.model.volume_backup_setting import SavingSpec
 
 _DEFAULT_CAPABILITIES: Final = frozenset(
     {

@@ -2,14 +2,14 @@
 
 from consensus.state.cluster import ApiTokenRecord
 from consensus.state.commands import CreateApiToken, RevokeApiToken
-from consensus.state.handlers.tokens import api_token_problem
-from node.core.node_clock import time_for_token
-from node.core.proposer import Proposer
+from consensus.state.handlers.access.tokens import api_token_problem
+from node.core.clock.node_clock import time_for_token
+from node.core.state.proposer import Proposer
 from orca.errors import UnauthorizedError
-from orca.model.api_token import SESSION_ID_PREFIX
+from orca.model.access.api_token import SESSION_ID_PREFIX
+from orca.model.access.api_tokens_and_audit import ApiTokenView, CreateApiTokenRequest
+from orca.model.access.roles_and_ca_states import Author, TokenGrant
 from orca.model.ids import RequestId, TokenId
-from orca.model.roles_and_ca_states import Author, TokenGrant
-from orca.model.token_audit_view import ApiTokenView, CreateApiTokenRequest
 from orca.model.units import WallMs
 
 

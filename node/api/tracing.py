@@ -4,7 +4,7 @@ from collections.abc import Awaitable, Callable
 
 import trio
 
-from node.core.trace_spans import Attributes, Tracer
+from node.core.monitoring.trace_spans import Attributes, Tracer
 from orca.errors import OrcaError
 from orca.http import Reply, Request, Response, StreamResponse
 

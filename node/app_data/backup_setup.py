@@ -33,8 +33,8 @@ from node.cluster.setup import ClusterServices
 from node.feature import Feature, NodeContext
 from node.mesh.stream_purpose import Purpose
 from orca.client.volumes import TRANSFER_TIMEOUT_S
-from orca.model.roles_and_ca_states import ApiRole
-from orca.model.spec import RuntimeKind
+from orca.model.access.roles_and_ca_states import ApiRole
+from orca.model.spec.service import RuntimeKind
 
 if TYPE_CHECKING:
     from node.runtime.docker import DockerRuntime

@@ -3,8 +3,8 @@
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
-from node.core.event_identity import EventDraft, truncated
-from orca.model.event import EventKind, NodeEvent, Severity
+from node.core.monitoring.event_identity import EventDraft, truncated
+from orca.model.events import EventKind, NodeEvent, Severity
 from orca.model.ids import ServiceId
 
 

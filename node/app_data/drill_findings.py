@@ -3,11 +3,11 @@
 from collections.abc import Iterator
 
 from consensus.state.cluster import ClusterState
-from consensus.state.drill import way_out
-from orca.model.doctor import Finding
-from orca.model.drill import DRILL_SUMMARY
-from orca.model.event import Severity
+from consensus.state.handlers.drill import way_out
+from orca.model.backups.drill import DRILL_SUMMARY
+from orca.model.events import Severity
 from orca.model.ids import display_name
+from orca.model.monitoring.doctor import Finding
 
 
 def drill_findings(state: ClusterState) -> Iterator[Finding]:

@@ -10,12 +10,12 @@ from node.app_data.backup_setup import Backups
 from node.app_data.earlier_files.backups import BackupFiles
 from node.app_data.earlier_files.snapshots import SnapshotFiles
 from node.app_data.endpoints.earlier_files import EarlierFileEndpoints
-from node.app_data.failover_setup import Failover
+from node.app_data.failover.setup import Failover
 from node.app_data.restores.events import RestoreEvents
 from node.app_data.restores.repository_driver import RepositoryDriver
 from node.app_data.restores.sources import SourceFinder
 from node.cluster.setup import ClusterServices
-from node.core.wakeup import Wakeup
+from node.core.tasks.wakeup import Wakeup
 from node.feature import Feature, NodeContext
 
 _CHECK_S: Final = 5.0

@@ -10,7 +10,7 @@ from node.app_data.pool.context import PoolContext
 from node.app_data.pool.set_aside import entry_name
 from node.app_data.volumes.transfer.local_volumes import disk_usage
 from node.app_data.volumes.volume_inventory import SIZES_S, InventoryRequest, list_local_volumes
-from orca.model.event import VolumeSize
+from orca.model.events import VolumeSize
 from orca.model.ids import ProjectName
 from orca.model.units import format_bytes
 

@@ -13,14 +13,14 @@ from consensus.scheduler.placement.node_snapshot import snapshot_node
 from consensus.state.cluster import ClusterState
 from node.app_data.volumes.transfer.local_volumes import on_disk
 from node.cluster.fact_publisher import LocalNode
-from node.core.polling import sleep_until_poll
+from node.core.clock.polling import sleep_until_poll
 from node.runtime.bind_sources import BindSources
 from orca.errors import ConflictError, OrcaError
 from orca.model.ids import ProjectName, ServiceId, SpecRevision
-from orca.model.image_pin import pin_of
-from orca.model.job_derivation import is_run
-from orca.model.spec import ServiceSpec
-from orca.model.storage import volumes_of
+from orca.model.images.pins import pin_of
+from orca.model.spec.job_derivation import is_run
+from orca.model.spec.service import ServiceSpec
+from orca.model.volumes.storage import volumes_of
 
 CHECK_S: Final = 2.0
 GRACE_S: Final = 300.0

@@ -7,12 +7,12 @@ from typing import TYPE_CHECKING
 from node.api.routing import routes_of
 from node.app_data.backups.restore_locks import RestoreLocks
 from node.app_data.backups.volumes import VolumeData
-from node.app_data.endpoints.switchover import SwitchoverEndpoints
+from node.app_data.endpoints.failover import SwitchoverEndpoints
 from node.app_data.endpoints.volumes import VolumeAdminEndpoints
+from node.app_data.failover.replication_monitor import monitor_databases, monitor_projects
 from node.app_data.history.rpc import HistoryRpc, pin_last_data
 from node.app_data.pool_members.driver import PoolDriver
 from node.app_data.pool_members.preparation import gather_volumes
-from node.app_data.replication_monitor import monitor_databases, monitor_projects
 from node.app_data.standby_readiness import StandbyReadiness
 from node.app_data.volumes.standby_reconciler import StandbyReconciler
 from node.app_data.volumes.transfer.cleanup import clean_up
@@ -31,8 +31,8 @@ from node.app_data.volumes.volume_operations import VolumeOperations
 from node.cluster.setup import ClusterServices
 from node.feature import Feature, NodeContext
 from node.mesh.stream_purpose import Purpose
-from node.runtime.pause_gate import PauseGate
-from orca.model.spec import RuntimeKind, ServiceSpec, blobs_of
+from node.runtime.pause_lock import PauseGate
+from orca.model.spec.service import RuntimeKind, ServiceSpec, blobs_of
 
 if TYPE_CHECKING:
     from node.runtime.docker import DockerRuntime

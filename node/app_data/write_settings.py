@@ -1,11 +1,11 @@
-"""Start a container with its setting from `orca.model.write_settings`."""
+"""Start a container with its setting from `orca.model.apps.write_settings`."""
 
 from consensus.state.cluster import ServiceRecord
 from node.app_data.mosquitto.container import with_autosave
 from node.app_data.redis.container import with_append_only_file
 from node.runtime.image_identity import LocalImage
-from orca.model.spec import ServiceSpec
-from orca.model.write_settings import MOSQUITTO, write_setting_of
+from orca.model.apps.write_settings import MOSQUITTO, write_setting_of
+from orca.model.spec.service import ServiceSpec
 
 
 def with_start_script(spec: ServiceSpec, record: ServiceRecord, image: LocalImage | None) -> ServiceSpec:

@@ -9,9 +9,9 @@ import math
 from collections.abc import Iterable, Sequence
 from typing import Final
 
-from node.core.event_identity import Wording, event_subject
-from orca.model.event import EventKind, NodeEvent
-from orca.model.member_view import MemberState, MemberView
+from node.core.monitoring.event_identity import Wording, event_subject
+from orca.model.events import EventKind, NodeEvent
+from orca.model.nodes.members import MemberState, MemberView
 
 SILENT_MS: Final = 2_000
 """Less than gossip needs to declare a member dead."""

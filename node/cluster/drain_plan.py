@@ -5,11 +5,11 @@ from consensus.scheduler.forecast import Forecast
 from consensus.scheduler.moves.volume_drain import volumes_left
 from consensus.scheduler.placement_explanation import explain_pending_move, node_name, remaining_on_node
 from consensus.state.commands import DrainNode
-from node.core.plan_digests import plan_digest
-from orca.model.allocation import Allocation, DesiredStatus
+from node.core.state.plan_digests import plan_digest
 from orca.model.ids import display_name
-from orca.model.job_derivation import is_run
-from orca.model.project_view import ActionPlan
+from orca.model.projects.views import ActionPlan
+from orca.model.replicas.allocation import Allocation, DesiredStatus
+from orca.model.spec.job_derivation import is_run
 from orca.model.wording import PlanText
 
 

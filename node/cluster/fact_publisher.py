@@ -7,13 +7,13 @@ import msgspec
 import structlog
 
 from node.cluster.membership.peer_facts import DIAL_FIX
-from node.core.event_identity import STORE_REJECTS_WRITES, EventDraft
-from node.core.observed_state_watch import WatchedObservedTable
+from node.core.monitoring.event_identity import STORE_REJECTS_WRITES, EventDraft
+from node.core.state.observed_state_watch import WatchedObservedTable
 from node.store.event_recorder import EventRecorder
-from orca.model.event import EventKind, Severity
-from orca.model.gpu import GpuFacts
-from orca.model.node import WITNESS_REFUSAL, NodeFacts, RuntimeState
-from orca.model.spec import RuntimeKind
+from orca.model.events import EventKind, Severity
+from orca.model.nodes.facts import WITNESS_REFUSAL, NodeFacts, RuntimeState
+from orca.model.spec.gpu import GpuFacts
+from orca.model.spec.service import RuntimeKind
 
 _log = structlog.get_logger("orca.node")
 

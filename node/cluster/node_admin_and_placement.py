@@ -21,18 +21,18 @@ from consensus.scheduler.placement_explanation import explain_allocations, node_
 from consensus.scheduler.planner import placement_blocker
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import ChangeSettings, Command, CordonNode, DrainNode, LabelNode, UndrainNode
-from consensus.state.records import NodeRecord
-from consensus.state.volume_queries import describe_losses, describe_volumes_on
+from consensus.state.queries.volumes.locations import describe_losses, describe_volumes_on
+from consensus.state.records.nodes import NodeRecord
 from node.cluster.drain_plan import drain_plan
-from node.core.plan_digests import check_plan
-from node.core.proposer import Proposer
-from node.core.service_lookup import require_service
-from node.core.state_freshness import StateReader
+from node.core.services.lookup import require_service
+from node.core.state.freshness import StateReader
+from node.core.state.plan_digests import check_plan
+from node.core.state.proposer import Proposer
 from orca.errors import AmbiguousNameError, InvalidRequestError, NotFoundError
-from orca.model.allocation import DesiredStatus
+from orca.model.access.roles_and_ca_states import Author
 from orca.model.ids import ServiceId
-from orca.model.node import NodeAvailability
-from orca.model.placement_and_drain_view import (
+from orca.model.nodes.facts import NodeAvailability
+from orca.model.nodes.placement import (
     CordonRequest,
     DrainRequest,
     LabelRequest,
@@ -40,9 +40,9 @@ from orca.model.placement_and_drain_view import (
     UndrainRequest,
     WhyReply,
 )
-from orca.model.project_view import ActionPlan
-from orca.model.rebalance_view import MoveView, RebalanceReply, RebalanceRequest
-from orca.model.roles_and_ca_states import Author
+from orca.model.nodes.rebalancing import MoveView, RebalanceReply, RebalanceRequest
+from orca.model.projects.views import ActionPlan
+from orca.model.replicas.allocation import DesiredStatus
 from orca.model.units import WallMs
 
 DEADLINE_S_MAX: Final = 7 * 86_400.0

@@ -50,12 +50,12 @@ from node.cluster.sso.operations import SingleSignOn
 from node.cluster.store_monitor import monitor_store
 from node.cluster.upgrade_check import check_peer_releases
 from node.cluster.witness_role import become_witness, wanted_role
-from node.core.callback_hooks import Hook
-from node.core.listen_addresses import join_host_port
-from node.core.node_clock import doubted_jump_ms
-from node.core.proposer import Proposer
-from node.core.service_lookup import referenced_blobs
-from node.core.state_freshness import StateReader
+from node.core.clock.node_clock import doubted_jump_ms
+from node.core.network.listen_addresses import join_host_port
+from node.core.services.lookup import referenced_blobs
+from node.core.state.freshness import StateReader
+from node.core.state.proposer import Proposer
+from node.core.tasks.callback_hooks import Hook
 from node.feature import Feature, NodeContext
 from node.mesh.driver import Handler, Mesh, MeshAddress, StreamHandler
 from node.mesh.stream_purpose import Purpose
@@ -64,7 +64,7 @@ from node.store.discarded_raft_log_export import LogArchiver
 from node.store.raft_log_store import FileLogStore
 from orca.errors import OrcaError
 from orca.model.ids import NodeId
-from orca.model.node import NodeAddresses, NodeFacts
+from orca.model.nodes.facts import NodeAddresses, NodeFacts
 from orca.model.units import WallMs
 from orca.version import VERSION
 

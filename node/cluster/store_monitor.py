@@ -6,8 +6,8 @@ from typing import Final
 import trio
 
 from node.cluster.fact_publisher import LocalNode
-from node.core.event_identity import STORE_REJECTS_WRITES
-from orca.model.event import EventKind, NodeEvent
+from node.core.monitoring.event_identity import STORE_REJECTS_WRITES
+from orca.model.events import EventKind, NodeEvent
 
 CHECK_S: Final = 10.0
 REPEAT_S: Final = 240.0

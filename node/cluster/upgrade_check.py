@@ -17,9 +17,9 @@ from node.mesh.release_check import too_old_error
 from node.mesh.rpc import ask_all
 from node.mesh.stream_purpose import Purpose
 from orca.errors import ConflictError
-from orca.model.doctor import Finding
-from orca.model.event import Severity
+from orca.model.events import Severity
 from orca.model.ids import NodeId
+from orca.model.monitoring.doctor import Finding
 from orca.version import VERSION
 
 CONNECT_S: Final = 3.0

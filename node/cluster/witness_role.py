@@ -20,9 +20,9 @@ from consensus.state.cluster import ClusterState
 from consensus.state.commands.base import OLDEST_WORKING_SCHEMA
 from consensus.state.handlers.nodes import witness_obstacle
 from node.cluster.fact_publisher import LocalNode
-from node.core.wakeup import Wakeup
-from orca.atomic_files import replace_file, sync_directory
+from node.core.tasks.wakeup import Wakeup
 from orca.config import NodeConfig
+from orca.host.atomic_files import replace_file, sync_directory
 from orca.model.ids import NodeId
 
 _MARKER: Final = "witness"

@@ -3,11 +3,11 @@
 from collections.abc import Collection, Sequence
 from ipaddress import ip_address
 
-from consensus.state.public_address_records import FloatingIpRecord
-from node.core.listen_addresses import CONTAINER_INTERFACES
+from consensus.state.records.public_address import FloatingIpRecord
+from node.core.network.listen_addresses import CONTAINER_INTERFACES
 from node.ingress.interface_addresses import InterfaceAddress
 from orca.config import NodeConfig
-from orca.model.ingress_facts import host_address
+from orca.model.nodes.ingress_facts import host_address
 
 
 def dns_addresses(

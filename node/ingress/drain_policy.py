@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from orca.model.spec import ServiceSpec
+from orca.model.spec.service import ServiceSpec
 
 DEFAULT_DRAIN_S: Final = 10.0
 

@@ -5,13 +5,13 @@ of which change no route.
 """
 
 from consensus.state.cluster import ClusterState
-from consensus.state.records import ServiceRecord
-from consensus.state.replicated_data.lookup import member_groups
-from consensus.state.service_table import asks_for_failover
-from consensus.state.shut_services import shut_services
-from consensus.state.tracked_table import ChangeReader
-from node.core.observed_state import ObservedTable
-from node.core.zones import zone_of
+from consensus.state.queries.replicated_data.lookup import member_groups
+from consensus.state.queries.updates.shut_services import shut_services
+from consensus.state.records.services import ServiceRecord
+from consensus.state.tables.services import asks_for_failover
+from consensus.state.tables.tracked import ChangeReader
+from node.core.network.zones import zone_of
+from node.core.state.observed_state import ObservedTable
 from node.ingress.own_routes import own_services, without_domain
 from node.ingress.route_builder import hold_of, is_served, routed_service, sharing_web_ports, takes_requests
 from node.proxy.routing.route_table import RoutedService, RouteTable, Target, build_route_table

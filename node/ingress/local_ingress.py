@@ -20,7 +20,7 @@ from node.mesh.rpc import ask_all, exchange
 from node.mesh.stream_purpose import Purpose
 from node.proxy.ingress_startup import IngressListeners
 from orca.model.ids import NodeId
-from orca.model.ingress_facts import IngressFacts
+from orca.model.nodes.ingress_facts import IngressFacts
 
 CHECK_S: Final = 2.0
 FAILED_CHECKS: Final = 4

@@ -9,11 +9,11 @@ from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
 from node.proxy.routing.route_table import RoutedService, Target
-from orca.model.domains import DASHBOARD_SERVICE, pattern_of
+from orca.model.deploys.webhooks import CALL_PATH
 from orca.model.ids import AllocationId, ServiceId
-from orca.model.route_rules import RouteRules
-from orca.model.spec import RouteSpec
-from orca.model.webhook_view import CALL_PATH
+from orca.model.ingress.domains import DASHBOARD_SERVICE, pattern_of
+from orca.model.spec.route_rules import RouteRules
+from orca.model.spec.service import RouteSpec
 
 _DASHBOARD_RULES: Final = RouteRules(timeout_s=86_400.0, client_max=128)
 """A terminal or a followed log may be silent for hours. One client gets at most a quarter of the API's connections."""

@@ -7,17 +7,17 @@ import msgspec
 
 from consensus.state.commands.public_address import AdoptDomain, PutFloatingIp, PutZone, RemoveFloatingIp, RemoveZone
 from node.cluster.secrets import Vault
-from node.core.listen_addresses import split_host_port
-from node.core.proposer import Proposer, Stamp
-from node.core.public_address.views import Nodes, address_reply
-from node.core.state_freshness import StateReader
+from node.core.ingress.public_address.views import Nodes, address_reply
+from node.core.network.listen_addresses import split_host_port
+from node.core.state.freshness import StateReader
+from node.core.state.proposer import Proposer, Stamp
 from node.ingress.managed_dns.accounts import check_zone
 from node.ingress.managed_dns.zone_session import zone_session
 from orca.errors import InvalidRequestError, NotAvailableError
-from orca.model.domains import pattern_of
-from orca.model.ingress_facts import host_address
-from orca.model.public_address import PublicAddressReply, ZoneRequest
-from orca.model.secrets import zone_secret
+from orca.model.ingress.domains import pattern_of
+from orca.model.ingress.public_address import PublicAddressReply, ZoneRequest
+from orca.model.nodes.ingress_facts import host_address
+from orca.model.secrets.references import zone_secret
 
 
 @dataclass(frozen=True)

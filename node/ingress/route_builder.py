@@ -8,21 +8,21 @@ from msgspec.structs import replace
 
 from consensus.scheduler.reconciliation.staged_rollout import traffic_weights
 from consensus.state.cluster import ClusterState, ServiceRecord
-from consensus.state.replicated_data.lookup import takes_traffic
-from consensus.state.served_specs import served_spec
-from consensus.state.update_queries import is_shut
-from node.core.zones import zone_of
+from consensus.state.queries.replicated_data.lookup import takes_traffic
+from consensus.state.queries.services.served_specs import served_spec
+from consensus.state.queries.updates.status import is_shut
+from node.core.network.zones import zone_of
 from node.network.backend_selection import may_sleep
 from node.proxy.limits import WAKE_S
 from node.proxy.routing.route_table import Preview, RoutedService, Target
-from orca.model.allocation import Allocation, AllocationStatus, DesiredStatus, Phase
-from orca.model.failover import WriteHold
+from orca.model.failover.settings import WriteHold
 from orca.model.ids import AllocationId, NodeId
-from orca.model.ingress import Balance, CopyProtocol, HttpsMode
-from orca.model.node import NodeFacts
-from orca.model.published_ports import WEB_PORTS, public_relays_of
-from orca.model.replication import replicates_itself
-from orca.model.spec import Protocol
+from orca.model.ingress.published_ports import WEB_PORTS, public_relays_of
+from orca.model.nodes.facts import NodeFacts
+from orca.model.replicas.allocation import Allocation, AllocationStatus, DesiredStatus, Phase
+from orca.model.replicas.replication import replicates_itself
+from orca.model.spec.ingress import Balance, CopyProtocol, HttpsMode
+from orca.model.spec.service import Protocol
 
 SHUT_QUEUE_MAX: Final = 2048
 """So many requests may wait for the update of a service. It leaves half of a proxy's connections to the others."""

@@ -7,16 +7,16 @@ from typing import Final
 
 import trio
 
-from node.core.callback_hooks import Hook
-from node.core.observed_state_watch import WatchedObservedTable
-from node.core.proposer import Log
+from node.core.state.observed_state_watch import WatchedObservedTable
+from node.core.state.proposer import Log
+from node.core.tasks.callback_hooks import Hook
 from node.ingress.incremental_route_builder import RouteCache
 from node.ingress.route_builder import direct_address, is_served
 from node.ingress.route_views import route_views
 from node.proxy.server import ProxyServer
-from orca.model.allocation import DesiredStatus
 from orca.model.ids import AllocationId, NodeId
-from orca.model.route_view import RouteView
+from orca.model.ingress.routes import RouteView
+from orca.model.replicas.allocation import DesiredStatus
 
 _REST_FACTOR: Final = 10
 """Routes that follow statuses take about a tenth of the node's time, measured over `_BURST_S`."""

@@ -3,17 +3,17 @@
 from collections.abc import Collection, Iterator, Mapping
 
 from consensus.state.cluster import ClusterState, ServiceRecord
-from consensus.state.served_specs import served_spec
-from node.core.credential_masking import KnownValues
+from consensus.state.queries.services.served_specs import served_spec
+from node.core.secrets.credential_masking import KnownValues
 from node.ingress.route_builder import routed_service
 from node.proxy.routing.route_table import Target
-from orca.model.allocation import Allocation, AllocationStatus, DesiredStatus
 from orca.model.ids import AllocationId, NodeId, SpecRevision
-from orca.model.ingress import HttpsMode
-from orca.model.node import NodeFacts
-from orca.model.route_rules import RateSpec, RouteRules
-from orca.model.route_view import RouteCopyView, RouteView
-from orca.model.spec import Protocol, RouteSpec
+from orca.model.ingress.routes import RouteCopyView, RouteView
+from orca.model.nodes.facts import NodeFacts
+from orca.model.replicas.allocation import Allocation, AllocationStatus, DesiredStatus
+from orca.model.spec.ingress import HttpsMode
+from orca.model.spec.route_rules import RateSpec, RouteRules
+from orca.model.spec.service import Protocol, RouteSpec
 from orca.model.units import format_bytes, format_duration
 
 

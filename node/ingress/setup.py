@@ -6,7 +6,7 @@ from typing import Final
 import structlog
 import trio
 
-from consensus.state.update_queries import is_shut
+from consensus.state.queries.updates.status import is_shut
 from node.api.routing import routes_of
 from node.cluster.setup import ClusterServices
 from node.feature import Feature, NodeContext
@@ -33,9 +33,9 @@ from node.proxy.ingress_startup import open_port, open_udp_port
 from node.proxy.routing.cluster_drain import ClusterDrain
 from node.proxy.server import ProxyServer
 from orca.errors import ConflictError, NodeUnreachableError
-from orca.model.allocation import Allocation, DesiredStatus
-from orca.model.event import EventKind, Severity
+from orca.model.events import EventKind, Severity
 from orca.model.ids import AllocationId, NodeId, ProjectName, ServiceId, display_name
+from orca.model.replicas.allocation import Allocation, DesiredStatus
 from orca.model.updates.progress import UpdatePhase
 
 _log = structlog.get_logger("orca.node")

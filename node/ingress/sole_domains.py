@@ -8,7 +8,7 @@ from typing import Final
 import trio
 
 from consensus.state.cluster import ClusterState
-from consensus.state.service_table import asks_for_failover
+from consensus.state.tables.services import asks_for_failover
 from node.cluster.setup import ClusterServices
 from node.ingress.local_ingress import LocalIngress
 

@@ -13,19 +13,19 @@ import structlog
 import trio
 
 from node.cluster.setup import ClusterServices
-from node.core.callback_hooks import Hook
-from node.core.wakeup import Wakeup
+from node.core.tasks.callback_hooks import Hook
+from node.core.tasks.wakeup import Wakeup
 from node.feature import NodeContext
 from node.ingress.route_builder import is_served
 from node.network.port_restrictions import PortRestrictions
 from node.proxy.ingress_startup import IngressListeners, default_ports, inherits_fallback, open_ingress, open_scheme
 from node.proxy.server import ProxyServer
 from node.proxy.transport.listening_sockets import ANY_IPV4
-from orca.atomic_files import replace_file
 from orca.errors import AddressInUseError
-from orca.model.ingress import RelayedPort
-from orca.model.published_ports import WEB_PORTS
-from orca.model.spec import Protocol
+from orca.host.atomic_files import replace_file
+from orca.model.ingress.published_ports import WEB_PORTS
+from orca.model.spec.ingress import RelayedPort
+from orca.model.spec.service import Protocol
 from orca.text import decode_text
 
 _log = structlog.get_logger("orca.node")

@@ -4,7 +4,7 @@ from collections import OrderedDict, deque
 from typing import Final
 
 from orca.model.units import Instant
-from orca.token_bucket import TokenBucket
+from orca.timing.token_bucket import TokenBucket
 
 ADDRESSES_MAX: Final = 4096
 

@@ -12,7 +12,7 @@ import msgspec
 import structlog
 import trio
 
-from node.core.callback_hooks import Hook
+from node.core.tasks.callback_hooks import Hook
 from node.mesh.connection import Connection, Serve, now
 from node.mesh.connection_limits import AddressRates, PendingConnections
 from node.mesh.credentials_interface import JOIN_ALPN, MESH_ALPN, Credentials
@@ -24,7 +24,6 @@ from node.mesh.session.control_messages import BOOT_BYTES
 from node.mesh.stream_purpose import Purpose
 from node.mesh.streams import MeshStream
 from node.mesh.tls_socket import TlsPipe, TlsStream, connect, detached
-from orca.clock_rng_ids import Rng
 from orca.errors import (
     AddressInUseError,
     ConflictError,
@@ -35,6 +34,7 @@ from orca.errors import (
     RemovedError,
 )
 from orca.model.ids import NodeId
+from orca.timing.clock_rng_ids import Rng
 
 _log = structlog.get_logger("orca.mesh")
 CONNECTIONS_MAX: Final = 1024

@@ -5,8 +5,8 @@ from typing import Final
 
 import trio
 
+from node.core.network.framing import FRAME_BYTES_MAX, FrameReader, encode_frame
 from orca.errors import NodeUnreachableError, OrcaError, PeerProtocolError
-from orca.framing import FRAME_BYTES_MAX, FrameReader, encode_frame
 
 _RECEIVE_BYTES: Final = 256 * 1024
 

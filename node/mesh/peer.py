@@ -7,13 +7,13 @@ from typing import Final
 import structlog
 import trio
 
+from node.core.network.framing import encode_frame
 from node.mesh.connection import Connection
 from node.mesh.session import Ping
 from node.mesh.streams import MeshStream
-from orca.backoff import Backoff
 from orca.errors import ConflictError, NodeUnreachableError, OrcaError
-from orca.framing import encode_frame
 from orca.model.ids import NodeId
+from orca.timing.backoff import Backoff
 
 _log = structlog.get_logger("orca.mesh")
 LINK_MESSAGES_MAX: Final = 4096

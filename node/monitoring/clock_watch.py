@@ -11,15 +11,15 @@ import trio
 from consensus.state.cluster import ClusterState
 from node.api.caller import Caller
 from node.api.peer_client import PeerClients
-from node.core.clock_and_ids import SystemClock
-from node.core.clock_jumps import TOLERANCE_MS, PeerClock, agree
-from node.core.node_clock import NodeClock
-from node.core.polling import sleep_until_poll
+from node.core.clock.jumps import TOLERANCE_MS, PeerClock, agree
+from node.core.clock.node_clock import NodeClock
+from node.core.clock.polling import sleep_until_poll
+from node.core.clock.real_clock import SystemClock
 from node.store.lmdb_environment import Environment
 from node.store.transaction import Database
 from orca.errors import OrcaError
+from orca.model.access.roles_and_ca_states import ApiRole, NodeRole
 from orca.model.ids import NodeId
-from orca.model.roles_and_ca_states import ApiRole, NodeRole
 
 CHECK_S: Final = 3.0
 COMPARE_S: Final = 60.0

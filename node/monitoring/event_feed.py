@@ -14,15 +14,16 @@ import trio
 from node.api.caller import Caller
 from node.api.query_param_types import EVENTS_LIMIT_MAX, EventsQuery
 from node.cluster.cut_off import without_false_reports
-from node.core.event_retention_interface import RETAINED_BYTES_MAX, NewRetention
-from node.core.wakeup import Wakeup
+from node.core.alerts.event_retention_interface import RETAINED_BYTES_MAX, NewRetention
+from node.core.tasks.wakeup import Wakeup
 from node.monitoring.event_merge import Deduplicator, merge_events
 from node.monitoring.event_queries import EventQueries, FeedItem
 from orca.errors import OrcaError
-from orca.model.core_api_view import EventsReply, NodeSilence
-from orca.model.event import NodeEvent
+from orca.model.access.roles_and_ca_states import ApiRole
+from orca.model.events import NodeEvent
 from orca.model.ids import NodeId
-from orca.model.roles_and_ca_states import ApiRole
+from orca.model.monitoring.views import EventsReply
+from orca.model.observation import NodeSilence
 
 HISTORY_MAX: Final = 2 * EVENTS_LIMIT_MAX
 RETRY_S: Final = 2.0

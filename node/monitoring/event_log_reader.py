@@ -5,16 +5,16 @@ from collections.abc import Callable
 from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
-from node.core.proposer import Log
-from node.core.state_freshness import StateReader
+from node.core.state.freshness import StateReader
+from node.core.state.proposer import Log
 from node.store.event_log import EventLog
-from orca.model.core_api_view import EventsReply
-from orca.model.custom_alert_rule import CUSTOM_RULE_PREFIX
-from orca.model.event import NodeEvent
+from orca.model.alerts.custom_rules import CUSTOM_RULE_PREFIX
+from orca.model.events import NodeEvent
 from orca.model.ids import (
     AllocationId,
     ServiceId,
 )
+from orca.model.monitoring.views import EventsReply
 
 
 class LocalEvents:

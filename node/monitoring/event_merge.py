@@ -14,9 +14,9 @@ from typing import Final
 import msgspec
 
 from node.cluster.cut_off import without_false_reports
-from node.core.event_identity import fingerprint_of
+from node.core.monitoring.event_identity import fingerprint_of
 from orca.errors import InvalidRequestError
-from orca.model.event import CLUSTER_KINDS, NodeEvent
+from orca.model.events import CLUSTER_KINDS, NodeEvent
 from orca.model.ids import NodeId
 
 SAME_MS: Final = 10_000

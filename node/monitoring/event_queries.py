@@ -12,13 +12,14 @@ import trio
 from node.api.caller import Caller
 from node.api.peer_client import RESPONSE_TIMEOUT_S, PeerClients
 from node.api.query_param_types import EVENTS_LIMIT_MAX, EventsQuery
-from node.core.state_freshness import StateReader
+from node.core.state.freshness import StateReader
 from node.monitoring.event_log_reader import LocalEvents
 from node.monitoring.event_merge import NodePage, merge_pages, read_cursor
 from orca.errors import OrcaError
-from orca.model.core_api_view import EventsReply, NodeSilence
-from orca.model.event import NodeEvent
+from orca.model.events import NodeEvent
 from orca.model.ids import NodeId
+from orca.model.monitoring.views import EventsReply
+from orca.model.observation import NodeSilence
 
 MERGED_ON_LOOP_MAX: Final = 1000
 """More events are merged in a thread. Thirty nodes can send 30,000."""

@@ -1,6 +1,6 @@
 """Derive events from applied commands. No I/O.
 
-Every node records these events. The second text of each `Wording` is its identity; see `node.core.event_identity`.
+Every node records these events. The second text of each `Wording` is its identity; see `node.core.monitoring.event_identity`.
 """
 
 from collections.abc import Iterator
@@ -33,11 +33,12 @@ from consensus.state.commands import (
     StopService,
 )
 from consensus.state.commands.services_and_plans import RollbackProject
-from consensus.state.records import ServiceRecord
-from node.core.event_identity import EventDraft, Wording
-from orca.model.core_api_view import ChangeAction, RolloutState, ServiceChange
-from orca.model.event import EventKind, Severity
+from consensus.state.records.services import ServiceRecord
+from node.core.monitoring.event_identity import EventDraft, Wording
+from orca.model.deploys.requests import ChangeAction, ServiceChange
+from orca.model.events import EventKind, Severity
 from orca.model.ids import display_name
+from orca.model.services.views import RolloutState
 
 _REMOVED = EventKind.SERVICE_REMOVED, Wording("was removed", "was removed")
 _CHANGES: dict[type[Command], tuple[EventKind, Wording]] = {

@@ -13,10 +13,10 @@ from node.app_data.drill_findings import drill_findings
 from node.cluster.pki.ca_expiry import ca_ends
 from node.cluster.setup import ClusterServices
 from node.cluster.upgrade_check import upgrade_findings
-from node.core.callback_hooks import Hook
-from node.core.node_clock import is_in_doubt
-from node.core.public_address.views import address_findings
-from node.core.published_ports import public_port_findings
+from node.core.clock.node_clock import is_in_doubt
+from node.core.ingress.public_address.views import address_findings
+from node.core.ingress.published_ports import public_port_findings
+from node.core.tasks.callback_hooks import Hook
 from node.feature import Counters, Feature, NodeContext
 from node.mesh.stream_purpose import Purpose
 from node.monitoring.clock_watch import ClockWatch
@@ -44,10 +44,10 @@ from node.network.denied_destinations import destination_findings
 from node.network.setup import Network
 from node.proxy.server import ProxyServer
 from node.runtime.gpu.driver import GpuWatch
-from orca.model.doctor import DoctorReply, Finding, HostReport, ModelReport
-from orca.model.event import VolumeSize
+from orca.model.events import VolumeSize
 from orca.model.ids import AllocationId
-from orca.model.member_view import GossipReply, NodesReply
+from orca.model.monitoring.doctor import DoctorReply, Finding, HostReport, ModelReport
+from orca.model.nodes.members import GossipReply, NodesReply
 from orca.version import VERSION
 
 

@@ -15,7 +15,7 @@ import msgspec
 
 from consensus.state.cluster import ClusterState
 from orca.model.ids import AllocationId
-from orca.model.job_derivation import DEPLOY_JOB, ONE_OFF, SCHEDULED, is_run
+from orca.model.spec.job_derivation import DEPLOY_JOB, ONE_OFF, SCHEDULED, is_run
 
 DYNAMIC_ADDRESSES: Final = 62
 """The lowest addresses of a network are leased last, because Docker gives them to containers without a static one."""

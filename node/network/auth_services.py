@@ -6,13 +6,13 @@ from contextlib import AbstractAsyncContextManager
 import trio
 
 from consensus.state.cluster import ClusterState
-from node.core.egress import Egress
-from node.core.egress_connector import Guard
+from node.core.network.egress import Egress
+from node.core.network.egress_connector import Guard
 from node.network.dns.names import is_internal_name, parse_name
 from node.network.tcp_relay import Relay
-from orca.model.connectivity import aliases_in
 from orca.model.ids import ProjectName, ServiceId, ServiceName, service_id
-from orca.model.spec import ServiceSpec
+from orca.model.spec.connectivity import aliases_in
+from orca.model.spec.service import ServiceSpec
 
 
 def find_auth_service(specs: Iterable[ServiceSpec], project: ProjectName, host: str) -> ServiceId | None:

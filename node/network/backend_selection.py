@@ -7,12 +7,12 @@ import msgspec
 
 from consensus.scheduler.reconciliation.staged_rollout import traffic_weights
 from consensus.state.cluster import ClusterState, ServiceRecord
-from consensus.state.replicated_data.lookup import takes_traffic
-from node.core.zones import zone_of
-from orca.clock_rng_ids import Rng
-from orca.model.allocation import AllocationStatus, DesiredStatus
+from consensus.state.queries.replicated_data.lookup import takes_traffic
+from node.core.network.zones import zone_of
 from orca.model.ids import AllocationId, NodeId, SpecRevision
-from orca.model.node import NodeFacts
+from orca.model.nodes.facts import NodeFacts
+from orca.model.replicas.allocation import AllocationStatus, DesiredStatus
+from orca.timing.clock_rng_ids import Rng
 
 
 class Backend(msgspec.Struct, frozen=True):

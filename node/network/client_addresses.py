@@ -22,8 +22,8 @@ import psutil
 import structlog
 import trio
 
-from node.core.packet_mark import FOR_REPLICA, FROM_CLIENT_ADDRESS
-from node.core.replica_connection import replica_socket
+from node.core.network.packet_mark import FOR_REPLICA, FROM_CLIENT_ADDRESS
+from node.core.network.replica_connection import replica_socket
 from node.network.host_commands import run_command, succeeds
 from orca.errors import RuntimeUnavailableError
 

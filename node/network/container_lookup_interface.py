@@ -5,7 +5,7 @@ from typing import Protocol
 
 from node.runtime.network_attachment_types import Attachment
 from orca.model.ids import AllocationId
-from orca.model.spec import ServiceSpec
+from orca.model.spec.service import ServiceSpec
 
 
 class LocalContainers(Protocol):

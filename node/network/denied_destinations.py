@@ -4,14 +4,14 @@ from collections.abc import Sequence
 
 import trio
 
-from consensus.state.approvals import auth_urls
-from node.core.egress import APPROVAL_HINT, LOOKUP_S, Egress, url_host
+from consensus.state.queries.ingress.approvals import auth_urls
+from node.core.network.egress import APPROVAL_HINT, LOOKUP_S, Egress, url_host
 from node.network.auth_services import find_auth_service
 from orca.errors import ForbiddenError
-from orca.model.doctor import Finding
-from orca.model.event import Severity
+from orca.model.events import Severity
 from orca.model.ids import ServiceId, display_name
-from orca.model.spec import PullPolicy, ServiceSpec, WasmModule
+from orca.model.monitoring.doctor import Finding
+from orca.model.spec.service import PullPolicy, ServiceSpec, WasmModule
 
 
 async def check_destinations(egress: Egress, specs: Sequence[ServiceSpec]) -> None:

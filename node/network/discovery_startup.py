@@ -12,10 +12,10 @@ from node.network.iptables.commands import Kernel
 from node.network.iptables_sync import Forwarding
 from node.network.tcp_relay import Relay
 from node.runtime.interface import DnsConfig
-from orca.backoff import Backoff
 from orca.errors import RuntimeUnavailableError
-from orca.model.container_engine import ContainerEngine
 from orca.model.ids import AllocationId, ProjectName
+from orca.model.nodes.container_engine import ContainerEngine
+from orca.timing.backoff import Backoff
 
 _log = structlog.get_logger("orca.names")
 READY_S: Final = 15.0

@@ -14,8 +14,8 @@ from typing import Final
 import structlog
 import trio
 
-from node.core.observed_state_watch import WatchedObservedTable
-from node.core.polling import next_poll_at
+from node.core.clock.polling import next_poll_at
+from node.core.state.observed_state_watch import WatchedObservedTable
 from node.network.host_commands import run_command
 from node.network.iptables.engine_rules import (
     EngineRules,

@@ -13,14 +13,14 @@ import msgspec
 import structlog
 import trio
 
-from node.core.observed_state_watch import WatchedObservedTable
+from node.core.state.observed_state_watch import WatchedObservedTable
 from node.network.firewall.host_rules import is_native_input, list_nft
 from node.network.firewall.mirror_rules import Document, closed_to_all, iptables_mirror, nft_mirror
 from node.network.host_commands import run_command, succeeds
 from node.network.iptables.commands import Kernel
 from node.network.iptables.port_access import filter_program
 from orca.errors import RuntimeUnavailableError
-from orca.model.spec import PortSpec
+from orca.model.spec.service import PortSpec
 
 _log = structlog.get_logger("orca.network")
 WATCH_S: Final = 3.0

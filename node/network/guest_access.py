@@ -6,14 +6,14 @@ from ipaddress import IPv4Address, IPv6Address
 
 import trio
 
-from node.core.egress import Egress
+from node.core.network.egress import Egress
 from node.network.dns.resolver import Resolver
 from node.network.dns.snapshot_builder import SnapshotBuilder
 from node.network.guest_output import HeldGuestOutput
 from node.network.service_directory import Directory
 from node.network.tcp_relay import Relay
 from orca.model.ids import AllocationId
-from orca.model.spec import ServiceSpec, WasmModule
+from orca.model.spec.service import ServiceSpec, WasmModule
 
 
 class GuestAccess:

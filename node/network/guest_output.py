@@ -14,11 +14,11 @@ from consensus.state.cluster import ClusterState
 from node.network.held_projects import is_cut_off, project_hold
 from node.network.tcp_relay import Relay
 from orca.errors import OrcaError
-from orca.model.allocation import DesiredStatus
-from orca.model.allowed_hosts import Address
+from orca.model.failover.unheld_calls import is_unheld
 from orca.model.ids import AllocationId
-from orca.model.spec import ServiceSpec
-from orca.model.unheld_calls import is_unheld
+from orca.model.network.allowed_hosts import Address
+from orca.model.replicas.allocation import DesiredStatus
+from orca.model.spec.service import ServiceSpec
 
 _DNS_PORT: Final = 53
 

@@ -3,9 +3,9 @@
 from typing import Final
 
 from consensus.state.cluster import ClusterState
-from orca.model.failover import WriteHold
+from orca.model.failover.settings import WriteHold
 from orca.model.ids import ProjectName
-from orca.model.spec import ServiceSpec
+from orca.model.spec.service import ServiceSpec
 from orca.model.updates.progress import UpdatePhase
 
 _UNDECIDED: Final = frozenset({UpdatePhase.APPLYING, UpdatePhase.UNDOING})

@@ -4,9 +4,9 @@ from collections.abc import Callable
 
 import trio
 
-from node.proxy.output_gate import ConfirmWrites
+from node.proxy.output_hold import ConfirmWrites
 from orca.errors import OrcaError
-from orca.model.failover import WriteHold
+from orca.model.failover.settings import WriteHold
 
 
 class HeldStream(trio.abc.HalfCloseableStream):

@@ -3,8 +3,8 @@
 import subprocess
 from typing import Final
 
-from orca.child_processes import run_program
 from orca.errors import RuntimeUnavailableError
+from orca.host.child_processes import run_program
 
 CALL_S: Final = 10.0
 OUTPUT_CHARACTERS_MAX: Final = 300

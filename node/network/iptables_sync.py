@@ -9,9 +9,9 @@ import structlog
 import trio
 from msgspec.structs import replace
 
-from node.core.callback_hooks import Hook
-from node.core.observed_state_watch import WatchedObservedTable
-from node.core.polling import next_poll_at
+from node.core.clock.polling import next_poll_at
+from node.core.state.observed_state_watch import WatchedObservedTable
+from node.core.tasks.callback_hooks import Hook
 from node.network.cached_address_redirects import redirect
 from node.network.connection_reset import reset_connections
 from node.network.conntrack import Flow, delete_flows, list_flows
@@ -22,9 +22,9 @@ from node.network.replica_addresses import routed_address
 from node.network.service_directory import Attachments, Directory
 from node.network.subnet_plan import mapped_range
 from node.network.tunnel.controller import Tunnels
-from orca.clock_rng_ids import Clock
 from orca.errors import RuntimeUnavailableError
 from orca.model.ids import AllocationId, ProjectName
+from orca.timing.clock_rng_ids import Clock
 
 _log = structlog.get_logger("orca.names")
 ADOPTION_S: Final = 10.0

@@ -18,11 +18,11 @@ import trio
 from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
-from consensus.state.open_ports import firewalled_ports
-from consensus.state.shut_services import services_with_ports
-from consensus.state.witnesses import witnesses
-from node.core.callback_hooks import Hook
-from node.core.observed_state_watch import WatchedObservedTable
+from consensus.state.queries.ingress.open_ports import firewalled_ports
+from consensus.state.queries.updates.shut_services import services_with_ports
+from consensus.state.queries.witnesses import witnesses
+from node.core.state.observed_state_watch import WatchedObservedTable
+from node.core.tasks.callback_hooks import Hook
 from node.mesh.driver import Mesh
 from node.mesh.message_decoder import reader
 from node.mesh.rpc import Rpc, ask_all
@@ -42,12 +42,12 @@ from node.network.firewall.port_decisions import (
 from node.network.iptables.port_access import HostFilter, filter_program, restricting_rules
 from node.runtime.volume_directory import write_durably
 from orca.errors import UNREADABLE, ConflictError, NotAvailableError, RuntimeUnavailableError
-from orca.model.doctor import NetworkLimit
 from orca.model.ids import NodeId, ServiceId, display_name
-from orca.model.ingress import RelayedPort
-from orca.model.node import ClosedPort
-from orca.model.published_ports import WEB_PORTS, forwarded_ports
-from orca.model.spec import ServiceSpec
+from orca.model.ingress.published_ports import WEB_PORTS, forwarded_ports
+from orca.model.monitoring.doctor import NetworkLimit
+from orca.model.nodes.facts import ClosedPort
+from orca.model.spec.ingress import RelayedPort
+from orca.model.spec.service import ServiceSpec
 
 _log = structlog.get_logger("orca.network")
 FILE_NAME: Final = "port-restrictions.json"

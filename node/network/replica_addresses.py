@@ -4,13 +4,13 @@ from collections.abc import Collection, Mapping
 from ipaddress import IPv4Address, IPv4Network
 
 from consensus.state.cluster import ClusterState
-from consensus.state.records import NodeRecord
+from consensus.state.records.nodes import NodeRecord
 from node.network.address_leases import DYNAMIC_ADDRESSES, AddressLeases, owner_of
 from node.network.forwarding_table import AddressMapping, Container
 from node.network.subnet_plan import mapped_addresses
 from node.runtime.network_attachment_types import Attachment
-from orca.model.allocation import AllocationStatus, Phase
 from orca.model.ids import AllocationId
+from orca.model.replicas.allocation import AllocationStatus, Phase
 
 
 class LocalAddresses:

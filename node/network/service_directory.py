@@ -7,10 +7,10 @@ from typing import Final
 from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState, ServiceRecord
-from consensus.state.preview_queries import is_withheld
-from consensus.state.replicated_data.lookup import group_of_service
-from node.core.observed_state import ObservedTable
-from node.core.zones import zone_of
+from consensus.state.queries.previews.status import is_withheld
+from consensus.state.queries.replicated_data.lookup import group_of_service
+from node.core.network.zones import zone_of
+from node.core.state.observed_state import ObservedTable
 from node.network.address_leases import AddressLeases
 from node.network.backend_selection import (
     Backend,
@@ -30,16 +30,16 @@ from node.network.service_addresses import (
 )
 from node.network.subnet_plan import tunnel_address
 from node.runtime.network_attachment_types import Attachment
-from orca.clock_rng_ids import Rng
-from orca.model.allocation import Allocation, Phase
-from orca.model.connectivity import is_isolated, network_id
-from orca.model.failover import WriteHold
+from orca.model.failover.settings import WriteHold
 from orca.model.ids import AllocationId, NodeId, ProjectName, ServiceId
-from orca.model.preview import Allowance
-from orca.model.replication import replicates_itself
-from orca.model.spec import RuntimeKind, ServiceSpec
-from orca.model.storage import needs_exclusive_data
+from orca.model.previews import Allowance
+from orca.model.replicas.allocation import Allocation, Phase
+from orca.model.replicas.replication import replicates_itself
+from orca.model.spec.connectivity import is_isolated, network_id
+from orca.model.spec.service import RuntimeKind, ServiceSpec
 from orca.model.units import WallMs
+from orca.model.volumes.storage import needs_exclusive_data
+from orca.timing.clock_rng_ids import Rng
 
 STARTING_MS: Final = 20_000
 """Period after a state change during which a replica is expected to become ready."""

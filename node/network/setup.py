@@ -9,10 +9,10 @@ from typing import TYPE_CHECKING, Final
 import trio
 from msgspec.structs import replace
 
-from consensus.state.open_ports import firewalled_ports
+from consensus.state.queries.ingress.open_ports import firewalled_ports
 from node.cluster.setup import ClusterServices
-from node.core.callback_hooks import Hook
-from node.core.egress import Egress
+from node.core.network.egress import Egress
+from node.core.tasks.callback_hooks import Hook
 from node.feature import Feature, NodeContext
 from node.mesh.stream_purpose import Purpose
 from node.network.address_keeper import AddressKeeper
@@ -34,17 +34,17 @@ from node.network.stale_routes import StaleRoutes
 from node.network.subnet_allocator import SubnetAllocator
 from node.network.tcp_relay import Relay
 from node.network.tunnel.controller import ENGINE_TIMEOUT_S, NFTABLES_FIX, NO_DOCKER_FIREWALL, Tunnels
-from node.proxy.output_gate import ConfirmWrites
+from node.proxy.output_hold import ConfirmWrites
 from node.proxy.routing.idle_tracking import ServiceActivity
 from node.proxy.transport.mesh_tunnels import RemoteReplicas
 from node.runtime.network_attachment_types import PublishedPort
 from orca.errors import RuntimeUnavailableError
-from orca.model.allocation import Endpoint, Phase
-from orca.model.container_engine import ContainerEngine
-from orca.model.doctor import NetworkLimit, TunnelReport
-from orca.model.event import EventKind, Severity
+from orca.model.events import EventKind, Severity
 from orca.model.ids import AllocationId, ProjectName, ServiceId, display_name
-from orca.model.spec import PortSpec, Protocol
+from orca.model.monitoring.doctor import NetworkLimit, TunnelReport
+from orca.model.nodes.container_engine import ContainerEngine
+from orca.model.replicas.allocation import Endpoint, Phase
+from orca.model.spec.service import PortSpec, Protocol
 
 if TYPE_CHECKING:
     from node.runtime.docker import DockerRuntime

@@ -9,8 +9,8 @@ import structlog
 import trio
 
 from consensus.state.commands import ClaimSubnet
-from node.core.callback_hooks import Hook
-from node.core.proposer import Proposer
+from node.core.state.proposer import Proposer
+from node.core.tasks.callback_hooks import Hook
 from node.network.host_commands import run_command
 from node.network.subnet_plan import choose_range, explain_shortage, next_bridge_subnet, next_subnet
 from orca.errors import ConflictError, NotAvailableError, OrcaError

@@ -9,7 +9,7 @@ from collections.abc import Collection, Iterable, Iterator
 from ipaddress import IPv4Address, IPv4Network
 from typing import Final
 
-from consensus.state.records import NodeRecord
+from consensus.state.records.nodes import NodeRecord
 from orca.config import AUTOMATIC_RANGES, SUBNET_PREFIX
 
 BRIDGE_PREFIX: Final = 24

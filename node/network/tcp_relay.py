@@ -21,12 +21,12 @@ from node.network.held_stream import HeldStream
 from node.network.relay_limits import RelayLimits
 from node.network.service_directory import Directory
 from node.proxy.limits import WAKE_S
-from node.proxy.output_gate import ConfirmWrites, confirm_nothing
+from node.proxy.output_hold import ConfirmWrites, confirm_nothing
 from node.proxy.routing.idle_tracking import ServiceActivity
 from node.proxy.transport.mesh_tunnels import RemoteReplicas, pass_bytes
 from orca.errors import OrcaError
-from orca.model.allocation import Allocation
 from orca.model.ids import AllocationId, ServiceId
+from orca.model.replicas.allocation import Allocation
 
 _log = structlog.get_logger("orca.names")
 WAIT_S: Final = 10.0

@@ -17,7 +17,7 @@ Transfer-Encoding, Transfer-Encoding in HTTP/1.0, look-alikes such as `content_l
 9112 §2.2, §3.2, §5, §6.3, §11.2). Then h11 must accept the same bytes. Finally h11 serializes a new head from the
 parsed fields. A rejected head closes the connection, because the start of the next request is unknown. A path maps to
 one route however a server decodes it (`path_normalization`), and only trusted load balancers may set the client address
-(`node.core.client_address`).
+(`node.core.ingress.client_address`).
 
 Bodies (`body_framing`) are streamed with at most one read buffered per side, which provides backpressure. Chunked
 bodies are decoded strictly and re-encoded without extensions. Request trailers are forwarded if announced, response

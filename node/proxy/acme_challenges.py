@@ -11,8 +11,8 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
-from node.core.acme_challenge import ChallengeResponse, ChallengeType
-from node.core.tls_key_loading import load_chain
+from node.core.host.tls_key_loading import load_chain
+from node.core.ingress.acme_challenge import ChallengeResponse, ChallengeType
 from orca.model.units import Instant
 
 FILE_PATH: Final = "/.well-known/acme-challenge/"

@@ -7,7 +7,7 @@ import trio
 
 from node.proxy.errors import ClientGoneError, TransportError, UpstreamLostError
 from node.proxy.holding.held_output import HeldOutput
-from node.proxy.output_gate import UploadPacer
+from node.proxy.output_hold import UploadPacer
 from node.proxy.transport.buffered_socket import READ_BYTES, BufferedSocket
 
 

@@ -14,11 +14,11 @@ from node.proxy.setup import make_single_proxy
 from node.proxy.transport.listening_sockets import ANY_IPV4, ANY_IPV6, open_listeners, report_no_ipv6
 from node.proxy.transport.socket_handoff import socket_handoff
 from node.proxy.transport.udp_port import DatagramPort, open_datagram_ports
-from orca.clock_rng_ids import Clock, Rng
 from orca.config import HTTP_FALLBACK_PORT, HTTPS_FALLBACK_PORT, HTTPS_PORT, NodeConfig
 from orca.errors import AddressInUseError
-from orca.model.core_api_view import IngressView
-from orca.model.published_ports import WEB_PORTS
+from orca.model.ingress.published_ports import WEB_PORTS
+from orca.model.services.views import IngressView
+from orca.timing.clock_rng_ids import Clock, Rng
 
 PORT_MAX: Final = 65_535
 _FALLBACKS: Final = {"http": HTTP_FALLBACK_PORT, "https": HTTPS_FALLBACK_PORT}

@@ -17,7 +17,7 @@ import msgspec
 from node.proxy.http1.header_parser import RequestHead, parse_request_head
 from node.proxy.routing.route_table import Target
 from node.proxy.transport.buffered_socket import reset_socket
-from orca.model.failover import WriteHold
+from orca.model.failover.settings import WriteHold
 
 HEAD_BYTES_MAX: Final = 256 * 1024
 HEAD_LINES_MAX: Final = 2000

@@ -8,7 +8,7 @@ from typing import Final
 
 import msgspec
 
-from node.core.traffic_report import LATENCY_BOUNDS_S
+from node.core.monitoring.traffic_report import LATENCY_BOUNDS_S
 from node.proxy.path_pattern import path_pattern, representative_path
 from orca.model.ids import ServiceId
 

@@ -14,8 +14,8 @@ from typing import Final
 import structlog
 import trio
 
-from node.core.client_address import plain_address
-from node.core.trace_spans import Tracer
+from node.core.ingress.client_address import plain_address
+from node.core.monitoring.trace_spans import Tracer
 from node.proxy.access.access_control import AuthAccess, ReadSecret
 from node.proxy.access.client_connection_limit import ClientConnectionLimiter
 from node.proxy.access.cluster_rate_limit import ClusterRates
@@ -25,7 +25,7 @@ from node.proxy.acme_challenges import AcmeChallenges
 from node.proxy.errors import BadHeadError, ClientGoneError, TransportError
 from node.proxy.holding.confirmations import ConfirmsLocally, IssuePermit
 from node.proxy.limits import ProxyLimits
-from node.proxy.output_gate import ConfirmWrites
+from node.proxy.output_hold import ConfirmWrites
 from node.proxy.published_web_ports import PassToGate
 from node.proxy.request_metrics import ServiceTraffic
 from node.proxy.routing.idle_tracking import ServiceActivity
@@ -44,8 +44,8 @@ from node.proxy.transport.socket_pairs import open_connection_pair
 from node.proxy.transport.tls_server_socket import HTTP2, TlsSocket, suppress_sni_tracebacks
 from node.proxy.transport.upstream_pool import Dial, dial_local, dial_through
 from node.proxy.transport.wasm_direct_calls import InProcessReplicas
-from orca.clock_rng_ids import Clock, Rng
 from orca.model.ids import AllocationId, ServiceId
+from orca.timing.clock_rng_ids import Clock, Rng
 
 _log = structlog.get_logger(__name__)
 _CLIENT_WENT_AWAY: Final = frozenset({errno.ECONNABORTED, errno.EPROTO})

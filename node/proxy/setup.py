@@ -6,9 +6,9 @@ from pathlib import Path
 from node.proxy.access_log import open_access_log
 from node.proxy.limits import ProxyLimits
 from node.proxy.server import ProxyServer
-from orca.clock_rng_ids import Clock, Rng
 from orca.config import ProxySection
 from orca.errors import InvalidConfigError
+from orca.timing.clock_rng_ids import Clock, Rng
 
 
 def make_single_proxy(

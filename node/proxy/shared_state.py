@@ -10,8 +10,8 @@ import msgspec
 import structlog
 import trio
 
-from node.core.client_address import Origin, origin_of
-from node.core.trace_spans import Tracer
+from node.core.ingress.client_address import Origin, origin_of
+from node.core.monitoring.trace_spans import Tracer
 from node.proxy.access.access_control import AccessControl
 from node.proxy.access_log import AccessLog
 from node.proxy.acme_challenges import AcmeChallenges
@@ -22,7 +22,7 @@ from node.proxy.holding.held_output import HeldOutput, SharedBacklog
 from node.proxy.http1.header_parser import Field, RequestHead
 from node.proxy.http1.path_normalization import stays_below
 from node.proxy.limits import ProxyLimits
-from node.proxy.output_gate import UploadPacer
+from node.proxy.output_hold import UploadPacer
 from node.proxy.published_web_ports import SHARE_OF_CONNECTIONS, PassToGate, without_gate
 from node.proxy.request_metrics import RequestMetrics
 from node.proxy.routing.balancer import pick_near, pick_target
@@ -39,10 +39,10 @@ from node.proxy.transport.upstream_pool import UpstreamPool
 from node.proxy.transport.wasm_direct_calls import InProcessReplicas
 from node.proxy.upload_window import UploadSpeeds
 from node.proxy.window_budget import WindowBudget
-from orca.clock_rng_ids import Clock, Rng
-from orca.model.failover import WriteHold
+from orca.model.failover.settings import WriteHold
 from orca.model.ids import AllocationId, ServiceId
 from orca.model.units import Instant
+from orca.timing.clock_rng_ids import Clock, Rng
 
 _CUT_OFF_GRACE_S = 5.0
 HTTPS_PORT = 443

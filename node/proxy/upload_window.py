@@ -7,7 +7,7 @@ that the last one has reached.
 
 from typing import Final, NamedTuple
 
-from orca.model.failover import WriteHold
+from orca.model.failover.settings import WriteHold
 
 PAUSE_TARGET_S: Final = 0.5
 """Short enough for a user who waits behind it, and long enough that the fixed cost of a confirmation matters little."""

@@ -14,7 +14,7 @@ import trio
 from node.runtime.inode_marks import birth_ns, inode_generation
 from node.runtime.volume_identity import Fingerprint
 from orca.model.sources.directories import GIT_PLACEHOLDERS
-from orca.model.storage import COPIES
+from orca.model.volumes.storage import COPIES
 
 PLACEHOLDERS: Final = GIT_PLACEHOLDERS | {"lost+found", COPIES}
 """Entries that do not count as data."""

@@ -14,9 +14,9 @@ from pathlib import Path
 import trio
 
 from node.runtime.volume_directory import write_durably
-from orca import safe_paths
 from orca.errors import ConflictError
-from orca.model.spec import MountKind, ServiceSpec
+from orca.host import safe_paths
+from orca.model.spec.service import MountKind, ServiceSpec
 
 
 def writable_paths(spec: ServiceSpec) -> list[str]:

@@ -16,8 +16,8 @@ from typing import Any, Final
 
 import msgspec
 
-from orca.model.healthcheck import Healthcheck, command_of_test
-from orca.model.image_pin import ImagePin
+from orca.model.images.pins import ImagePin
+from orca.model.spec.healthcheck import Healthcheck, command_of_test
 
 # Fingerprints are stored in revisions: these lists must never change.
 _SETTINGS: Final = (

@@ -20,11 +20,11 @@ from typing import Final, Protocol, runtime_checkable
 import msgspec
 import trio
 
-from orca.model.allocation import Endpoint, PrepareProgress
 from orca.model.ids import AllocationId, ClusterId, LeaseEpoch, NodeId, ServiceId, SpecRevision
-from orca.model.node import RuntimeState
-from orca.model.secrets import fill_environment
-from orca.model.spec import RuntimeKind, ServiceSpec, WasmModule
+from orca.model.nodes.facts import RuntimeState
+from orca.model.replicas.allocation import Endpoint, PrepareProgress
+from orca.model.secrets.references import fill_environment
+from orca.model.spec.service import RuntimeKind, ServiceSpec, WasmModule
 from orca.model.units import WallMs
 
 DISPLACED: Final = "the service whose namespace it shares was restarted"

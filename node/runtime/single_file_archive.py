@@ -14,9 +14,9 @@ import trio
 
 from node.runtime.sqlite_log import SQLITE_MAGIC, committed_pages
 from node.runtime.volume_tar_validation import CHUNK_BYTES, FILES, entries
-from orca import safe_paths
-from orca.atomic_files import replacing, sync_directory
-from orca.model.backup import SINGLE_FILE_NAME
+from orca.host import safe_paths
+from orca.host.atomic_files import replacing, sync_directory
+from orca.model.backups.views import SINGLE_FILE_NAME
 
 SINGLE_FILE: Final = f"{FILES}/{SINGLE_FILE_NAME}"
 _BATCH_BYTES: Final = 16 * CHUNK_BYTES

@@ -16,10 +16,10 @@ from typing import Final
 
 from node.runtime.bind_source_inspection import PLACEHOLDERS
 from node.runtime.inode_marks import birth_ns, inode_generation
-from orca import safe_paths
-from orca.atomic_files import replace_file, sync_directory
-from orca.model.storage import COPIES
-from orca.safe_paths import Directory
+from orca.host import safe_paths
+from orca.host.atomic_files import replace_file, sync_directory
+from orca.host.safe_paths import Directory
+from orca.model.volumes.storage import COPIES
 
 MARKER_ATTRIBUTE: Final = "user.orca.files"
 """The extended attribute that says which tracked files Orca has sent to a directory."""

@@ -12,10 +12,10 @@ from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
-from orca.atomic_files import replace_file
 from orca.errors import NotAvailableError
+from orca.host.atomic_files import replace_file
 from orca.model.ids import AllocationId, BlobDigest, LeaseEpoch
-from orca.model.spec import FileSpec, ServiceSpec
+from orca.model.spec.service import FileSpec, ServiceSpec
 
 _IN_MEMORY = frozenset({"tmpfs", "ramfs"})
 

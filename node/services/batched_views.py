@@ -11,10 +11,10 @@ import trio
 
 from consensus.state.cluster import ClusterState, ServiceRecord
 from node.services.views import Statuses, allocation_view, fence_of, service_view
-from orca.model.allocation import Allocation
-from orca.model.core_api_view import AllocationView, ServiceView
 from orca.model.ids import NodeId, ServiceId
-from orca.model.node import NodeFacts
+from orca.model.nodes.facts import NodeFacts
+from orca.model.replicas.allocation import Allocation
+from orca.model.services.views import AllocationView, ServiceView
 
 BATCH_SIZE: Final = 64
 """Views built per batch."""

@@ -6,12 +6,12 @@ import trio
 from msgspec.structs import replace
 
 from node.cluster.secrets.spec_encryption import SpecEncryption
-from node.core.credential_masking import KnownValues
+from node.core.secrets.credential_masking import KnownValues
 from node.services.spec_diff import mask_changes
-from orca.model.core_api_view import DeployRequest
+from orca.model.deploys.plans import ServicePlan
+from orca.model.deploys.requests import DeployRequest
 from orca.model.ids import ProjectName, display_name, split_service_id
-from orca.model.plan_view import ServicePlan
-from orca.model.spec import ServiceSpec
+from orca.model.spec.service import ServiceSpec
 
 
 @dataclass(frozen=True)

@@ -3,15 +3,15 @@
 from typing import Final
 
 from consensus.state.commands.deploy_locks import AcquireLock, ReleaseLock
-from consensus.state.handlers.deploy_locks import held_lock
-from consensus.state.records import LockRecord
-from node.core.proposer import Proposer
-from node.core.state_freshness import StateReader
+from consensus.state.handlers.deploys.locks import held_lock
+from consensus.state.records.projects import LockRecord
+from node.core.state.freshness import StateReader
+from node.core.state.proposer import Proposer
 from orca.errors import InvalidRequestError
+from orca.model.access.roles_and_ca_states import Author
+from orca.model.deploys.locks import LockRequest, LocksReply
 from orca.model.ids import ProjectName, RequestId
-from orca.model.lock_and_lease_view import LockView
-from orca.model.lock_view import LockRequest, LocksReply
-from orca.model.roles_and_ca_states import Author
+from orca.model.services.locks_and_leases import LockView
 from orca.model.units import WallMs
 
 TTL_S_MAX: Final = 30 * 86_400.0

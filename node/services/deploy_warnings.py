@@ -5,21 +5,21 @@ from typing import Final
 
 from consensus.scheduler.failover.service_gaps import memory_fix
 from consensus.state.cluster import ClusterState, ServiceRecord
-from consensus.state.handlers.deploy_order import subjects_of
+from consensus.state.handlers.deploys.order import subjects_of
 from consensus.state.handlers.services import pruned_by
-from consensus.state.releases import follower_targets
-from consensus.state.witnesses import relies_on_witness, witnesses
-from orca.model.connectivity import definition_of, network_id
-from orca.model.core_api_view import DeployRequest
-from orca.model.failover import FailoverSpec
+from consensus.state.queries.services.releases import follower_targets
+from consensus.state.queries.witnesses import relies_on_witness, witnesses
+from orca.model.apps.tested_apps import known_app
+from orca.model.deploys.removal import RemovalRequest
+from orca.model.deploys.requests import DeployRequest
+from orca.model.failover.settings import FailoverSpec
 from orca.model.ids import DEFAULT_PROJECT, ProjectName, SpecRevision, display_name
-from orca.model.job_derivation import is_run
 from orca.model.postgres import PostgresSpec, Priority
-from orca.model.removal import RemovalRequest
-from orca.model.replication import replicates_itself
-from orca.model.spec import ServiceSpec
-from orca.model.storage import written_volumes
-from orca.model.tested_apps import known_app
+from orca.model.replicas.replication import replicates_itself
+from orca.model.spec.connectivity import definition_of, network_id
+from orca.model.spec.job_derivation import is_run
+from orca.model.spec.service import ServiceSpec
+from orca.model.volumes.storage import written_volumes
 
 _WITNESS_ADVICE: Final = "A small third host is enough: `orca nodes add HOST --witness`"
 

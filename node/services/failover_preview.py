@@ -6,10 +6,10 @@ from consensus.scheduler.context import SchedulingContext
 from consensus.scheduler.failover.volumes import FailoverProject, failover_projects
 from consensus.state.cluster import ClusterState
 from consensus.verdict.views import views_with_protection
-from orca.model.failover_view import FailoverView
+from orca.model.deploys.plans import FailoverPlan, PoolRoom
+from orca.model.failover.views import FailoverView
 from orca.model.ids import ProjectName, ServiceId
-from orca.model.plan_view import FailoverPlan, PoolRoom
-from orca.model.storage import local_volumes
+from orca.model.volumes.storage import local_volumes
 
 
 def failover_plans(

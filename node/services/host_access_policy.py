@@ -7,7 +7,7 @@ from node.api.caller import Caller
 from node.api.token_limits import Reach, settings
 from orca.errors import ForbiddenError
 from orca.model.ids import ProjectName, display_name
-from orca.model.spec import ServiceSpec
+from orca.model.spec.service import ServiceSpec
 
 _UNLIMITED = "this requires an admin, or a deployer that is not limited to projects"
 

@@ -4,13 +4,13 @@ from msgspec.structs import replace
 
 from consensus.scheduler.reconciliation.update_order import effective_order
 from consensus.state.cluster import ClusterState
-from consensus.state.volume_queries import data_nodes, losses_of, slots_of
-from node.core.published_ports import public_ports, unrouted_port
+from consensus.state.queries.volumes.locations import data_nodes, losses_of, slots_of
+from node.core.ingress.published_ports import public_ports, unrouted_port
+from orca.model.deploys.plans import MountPlan, ServicePlan
 from orca.model.ids import NodeId
-from orca.model.plan_view import MountPlan, ServicePlan
-from orca.model.rollout_settings import UpdateOrder
-from orca.model.spec import ServiceSpec
-from orca.model.storage import image_mounts, local_volumes, volumes_of
+from orca.model.spec.rollout import UpdateOrder
+from orca.model.spec.service import ServiceSpec
+from orca.model.volumes.storage import image_mounts, local_volumes, volumes_of
 
 
 def with_mounts(state: ClusterState, plan: ServicePlan, spec: ServiceSpec) -> ServicePlan:

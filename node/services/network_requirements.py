@@ -6,8 +6,8 @@ from typing import Final
 from consensus.state.cluster import ClusterState
 from orca.errors import ConflictError
 from orca.model.ids import display_name
-from orca.model.node import NodeFacts
-from orca.model.spec import ServiceSpec
+from orca.model.nodes.facts import NodeFacts
+from orca.model.spec.service import ServiceSpec
 
 _MEMBERS_MIN: Final = 2
 """A primary accepts writes once it has a standby."""

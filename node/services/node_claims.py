@@ -2,9 +2,9 @@
 
 from collections.abc import Callable
 
-from consensus.state.traffic_claims import NodeClaims
-from node.core.egress import Egress
-from node.core.listen_addresses import api_names
+from consensus.state.queries.ingress.traffic_claims import NodeClaims
+from node.core.network.egress import Egress
+from node.core.network.listen_addresses import api_names
 from node.network.dns import sockets
 from orca.config import NodeConfig
 

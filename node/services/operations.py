@@ -20,16 +20,16 @@ from consensus.state.commands import (
     StopService,
 )
 from consensus.state.commands.services_and_plans import RemoveServices, RollbackProject
-from consensus.state.records import RevisionRecord
-from consensus.state.releases import next_release, restored_revisions
-from consensus.state.succession import restarted_template
-from consensus.state.traffic_claims import REMEDIATION_ACTOR, limited_projects
+from consensus.state.queries.ingress.traffic_claims import REMEDIATION_ACTOR, limited_projects
+from consensus.state.queries.services.releases import next_release, restored_revisions
+from consensus.state.queries.services.succession import restarted_template
+from consensus.state.records.services import RevisionRecord
 from node.app_data.restores.sources import SourceFinder
 from node.app_data.volumes.api_operations import StorageService
-from node.core.plan_digests import check_plan
-from node.core.proposer import Proposer
-from node.core.service_lookup import require_service
-from node.core.state_freshness import StateReader
+from node.core.services.lookup import require_service
+from node.core.state.freshness import StateReader
+from node.core.state.plan_digests import check_plan
+from node.core.state.proposer import Proposer
 from node.services import request_to_command
 from node.services.deploy_warnings import (
     removal_warnings,
@@ -42,7 +42,9 @@ from node.services.removal_plan import removal_plan
 from orca.errors import (
     InvalidRequestError,
 )
-from orca.model.core_api_view import (
+from orca.model.access.roles_and_ca_states import Author
+from orca.model.deploys.removal import RemovalRequest
+from orca.model.deploys.requests import (
     ChangeReply,
     ChangeRequest,
     DeployRequest,
@@ -56,10 +58,8 @@ from orca.model.ids import (
     ServiceId,
     split_service_id,
 )
-from orca.model.project_view import ActionPlan, ProjectRollbackRequest
-from orca.model.removal import RemovalRequest
-from orca.model.roles_and_ca_states import Author
-from orca.model.route_view import MaintenanceRequest
+from orca.model.ingress.routes import MaintenanceRequest
+from orca.model.projects.views import ActionPlan, ProjectRollbackRequest
 
 REPLICAS_MAX = 10_000
 _Simple = StopService | StartService | PromoteService | PauseService | ResumeService | EndMaintenance | RemoveService

@@ -7,11 +7,11 @@ from msgspec.structs import replace
 from consensus.scheduler.forecast import Forecast
 from consensus.scheduler.placement.feasible import check_node
 from consensus.state.commands import PutServices
-from consensus.state.host_ties import host_tie, uses_engine_socket
-from orca.model.core_api_view import ChangeAction
+from consensus.state.queries.services.host_ties import host_tie, uses_engine_socket
+from orca.model.deploys.plans import ServicePlan
+from orca.model.deploys.requests import ChangeAction
 from orca.model.ids import NodeId, ServiceId, display_name
-from orca.model.plan_view import ServicePlan
-from orca.model.published_ports import is_on_every_node
+from orca.model.ingress.published_ports import is_on_every_node
 
 
 def with_placements(

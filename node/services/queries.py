@@ -9,24 +9,16 @@ from consensus.scheduler.failover.status import uses_failover
 from consensus.state.cluster import ServiceRecord
 from node.app_data.replication.waits.collector import WaitCollector
 from node.cluster.secrets.spec_credentials import SpecCredentials
-from node.core.observed_state_watch import WatchedObservedTable
-from node.core.service_lookup import require_service
-from node.core.state_freshness import StateReader
+from node.core.services.lookup import require_service
+from node.core.state.freshness import StateReader
+from node.core.state.observed_state_watch import WatchedObservedTable
 from node.services.batched_views import StateSnapshot
 from node.services.deploy_locks import Locks
 from node.services.previews.status import preview_views
 from node.services.spec_diff import mask_changes
 from node.services.views import node_views, revision_views, service_view
-from orca.model.core_api_view import (
-    AllocationsReply,
-    HistoryReply,
-    NodeView,
-    ServiceReply,
-    ServicesReply,
-    ServiceView,
-    StatusReply,
-)
-from orca.model.failover_view import FailoverView
+from orca.model.deploys.requests import HistoryReply
+from orca.model.failover.views import FailoverView
 from orca.model.ids import (
     ClusterId,
     ProjectName,
@@ -34,8 +26,9 @@ from orca.model.ids import (
     SpecRevision,
     split_service_id,
 )
-from orca.model.image_pin import without_pin
-from orca.model.spec import ServiceSpec
+from orca.model.images.pins import without_pin
+from orca.model.services.views import AllocationsReply, NodeView, ServiceReply, ServicesReply, ServiceView, StatusReply
+from orca.model.spec.service import ServiceSpec
 
 
 class ServiceQueries:

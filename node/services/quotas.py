@@ -3,12 +3,12 @@
 from consensus.state.cluster import ClusterState
 from consensus.state.commands.quotas import RemoveQuota, SetQuota
 from consensus.state.handlers.quotas import project_usage
-from consensus.state.records import QuotaRecord
-from node.core.proposer import Proposer
-from node.core.state_freshness import StateReader
+from consensus.state.records.projects import QuotaRecord
+from node.core.state.freshness import StateReader
+from node.core.state.proposer import Proposer
+from orca.model.access.roles_and_ca_states import Author
 from orca.model.ids import ProjectName, RequestId
-from orca.model.quota_view import QuotaRequest, QuotasReply, QuotaView
-from orca.model.roles_and_ca_states import Author
+from orca.model.projects.quotas import QuotaRequest, QuotasReply, QuotaView
 from orca.model.units import Bytes, MilliCpu
 
 

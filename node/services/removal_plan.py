@@ -4,14 +4,14 @@ from collections.abc import Collection
 
 from consensus.state.cluster import ClusterState
 from consensus.state.commands.services_and_plans import RemoveServices
-from consensus.state.preview_queries import volumes_in
-from node.core.plan_digests import plan_digest
+from consensus.state.queries.previews.status import volumes_in
+from node.core.state.plan_digests import plan_digest
 from node.services.deploy_warnings import removal_warnings
 from node.services.trial_run import state_after
+from orca.model.deploys.removal import RemovalRequest
 from orca.model.ids import ProjectName, display_name
-from orca.model.job_derivation import is_run
-from orca.model.project_view import ActionPlan
-from orca.model.removal import RemovalRequest
+from orca.model.projects.views import ActionPlan
+from orca.model.spec.job_derivation import is_run
 from orca.model.wording import PlanText
 
 

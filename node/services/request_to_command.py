@@ -11,20 +11,20 @@ import msgspec
 
 from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.commands import PutServices, RollbackService, SpecEntry
-from consensus.state.failover_deploy_checks import failover_conflict
-from consensus.state.handlers.dependent_restarts import dependents_to_restart
-from consensus.state.handlers.deploy_jobs import AFTER, BEFORE, job_id
-from consensus.state.handlers.deploy_locks import lock_conflict
+from consensus.state.handlers.deploys.dependent_restarts import dependents_to_restart
+from consensus.state.handlers.deploys.jobs import AFTER, BEFORE, job_id
+from consensus.state.handlers.deploys.locks import lock_conflict
+from consensus.state.handlers.deploys.scaling import as_scaled
 from consensus.state.handlers.quotas import quota_violation
-from consensus.state.handlers.scaling import as_scaled
 from consensus.state.handlers.services import has_same_secrets, is_up_to_date, pruned_by, quota_changes_of_deploy
-from consensus.state.own_secrets import is_own_name, own_names_in, own_secret_message, withheld
-from consensus.state.postgres_deploy_checks import deploy_conflict
-from consensus.state.records import RevisionRecord
-from consensus.state.secret_pins import Carried, Pins, changed_pins, deploy_pins, pins_of
-from consensus.state.service_table import has_host_ports, route_claims
-from consensus.state.volume_writers import added_writers, writer_conflict
-from node.core.credential_masking import ciphertexts_in
+from consensus.state.queries.failover.deploy_checks import failover_conflict
+from consensus.state.queries.replicated_data.postgres_deploy_checks import deploy_conflict
+from consensus.state.queries.secrets.own_secrets import is_own_name, own_names_in, own_secret_message, withheld
+from consensus.state.queries.secrets.pins import Carried, Pins, changed_pins, deploy_pins, pins_of
+from consensus.state.queries.volumes.writers import added_writers, writer_conflict
+from consensus.state.records.services import RevisionRecord
+from consensus.state.tables.services import has_host_ports, route_claims
+from node.core.secrets.credential_masking import ciphertexts_in
 from node.services.mount_summary import with_mounts
 from node.services.spec_diff import field_changes, secret_changes
 from orca.errors import (
@@ -34,7 +34,9 @@ from orca.errors import (
     NotFoundError,
     Problem,
 )
-from orca.model.core_api_view import ChangeAction, DeployRequest, RollbackRequest, RolloutState
+from orca.model.access.roles_and_ca_states import Author
+from orca.model.deploys.plans import ServicePlan
+from orca.model.deploys.requests import ChangeAction, DeployRequest, RollbackRequest
 from orca.model.ids import (
     BlobDigest,
     RequestId,
@@ -45,12 +47,18 @@ from orca.model.ids import (
     display_name,
     service_id,
 )
-from orca.model.image_pin import UNBUILT, image_of, pin_of, with_image, without_alias, without_pin
-from orca.model.image_reference import parse_reference
-from orca.model.plan_view import ServicePlan
-from orca.model.roles_and_ca_states import Author
-from orca.model.secrets import find_secret, ingress_secrets_of, missing_secret, secret_id, secrets_of, split_secret_id
-from orca.model.spec import TEMPLATE_DIGITS, ServiceSpec, blobs_of, template_hash, template_of
+from orca.model.images.pins import UNBUILT, image_of, pin_of, with_image, without_alias, without_pin
+from orca.model.images.references import parse_reference
+from orca.model.secrets.references import (
+    find_secret,
+    ingress_secrets_of,
+    missing_secret,
+    secret_id,
+    secrets_of,
+    split_secret_id,
+)
+from orca.model.services.views import RolloutState
+from orca.model.spec.service import TEMPLATE_DIGITS, ServiceSpec, blobs_of, template_hash, template_of
 from orca.model.units import WallMs
 from orca.specs.project_validation import check_services
 

@@ -9,9 +9,9 @@ from pathlib import PurePosixPath
 from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
-from orca.model.core_api_view import DeployRequest
+from orca.model.deploys.requests import DeployRequest
 from orca.model.ids import display_name
-from orca.model.spec import MountSpec, ServiceSpec
+from orca.model.spec.service import MountSpec, ServiceSpec
 
 
 def choose_mounts(

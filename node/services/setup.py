@@ -7,7 +7,7 @@ from node.api.routing import routes_of
 from node.app_data.restores.sources import SourceFinder
 from node.cluster.replication.blob_replication import BlobReplication
 from node.cluster.setup import ClusterServices
-from node.core.event_retention_interface import NewRetention
+from node.core.alerts.event_retention_interface import NewRetention
 from node.feature import Feature, NodeContext
 from node.monitoring.event_feed import EventFeed
 from node.monitoring.setup import Monitoring
@@ -58,8 +58,8 @@ from node.services.updates.following.checker import TagChecker
 from node.services.updates.following.driver import Follower
 from node.services.updates.rehearsal import Rehearsal
 from node.workloads.setup import Workloads
-from orca.model.core_api_view import NodeView
 from orca.model.ids import ProjectName
+from orca.model.services.views import NodeView
 
 
 class Services:

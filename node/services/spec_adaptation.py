@@ -9,10 +9,10 @@ from collections.abc import Collection, Iterator, Sequence
 from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
+from orca.model.apps.write_settings import write_setting_of
 from orca.model.ids import ProjectName, ServiceId, display_name, service_id
-from orca.model.image_pin import pin_of, with_pin
-from orca.model.node import NodeFacts
-from orca.model.published_ports import (
+from orca.model.images.pins import pin_of, with_pin
+from orca.model.ingress.published_ports import (
     WEB_PORTS,
     can_relay,
     describe_ports,
@@ -21,8 +21,8 @@ from orca.model.published_ports import (
     public_relays_of,
     wants_relay,
 )
-from orca.model.spec import RuntimeKind, ServiceSpec
-from orca.model.write_settings import write_setting_of
+from orca.model.nodes.facts import NodeFacts
+from orca.model.spec.service import RuntimeKind, ServiceSpec
 
 
 def with_relayed_ports(

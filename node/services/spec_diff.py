@@ -6,13 +6,13 @@ from typing import Any
 
 import msgspec
 
-from consensus.state.records import SecretPin
-from consensus.state.secret_pins import Pins
-from node.core.credential_masking import CHANGED_MASK, MASK, KnownValues, masked
-from node.core.listen_addresses import join_host_port
-from orca.model.core_api_view import FieldChange
+from consensus.state.queries.secrets.pins import Pins
+from consensus.state.records.services import SecretPin
+from node.core.network.listen_addresses import join_host_port
+from node.core.secrets.credential_masking import CHANGED_MASK, MASK, KnownValues, masked
+from orca.model.deploys.requests import FieldChange
 from orca.model.ids import StateRevision
-from orca.model.spec import PortSpec, ServiceSpec, canonical
+from orca.model.spec.service import PortSpec, ServiceSpec, canonical
 
 _NAMED_BY = {
     "ports": "port",

@@ -8,22 +8,23 @@ import msgspec
 from consensus.scheduler.job_results import completed_elsewhere, status_or_result
 from consensus.scheduler.reconciliation.global_services import expected_replicas
 from consensus.scheduler.run_overlap import schedule_of_run
-from consensus.state.backup_queries import describe_restore
 from consensus.state.cluster import ClusterState, ServiceRecord
-from consensus.state.replicated_data.lookup import group_of_service
-from consensus.state.volume_queries import describe_losses
-from consensus.state.volume_sharing import split_warnings
-from node.app_data.outage_recovery import recovery_advice
-from node.core.credential_masking import masked
-from node.core.exited_servers import is_exited_server
+from consensus.state.queries.backups import describe_restore
+from consensus.state.queries.replicated_data.lookup import group_of_service
+from consensus.state.queries.volumes.locations import describe_losses
+from consensus.state.queries.volumes.sharing import split_warnings
+from node.app_data.failover.outage_recovery import recovery_advice
+from node.core.secrets.credential_masking import masked
+from node.core.services.exited_servers import is_exited_server
 from node.services.spec_diff import field_changes, secret_changes
-from orca.model.allocation import Allocation, AllocationStatus, DesiredStatus, Phase
-from orca.model.core_api_view import AllocationView, NodeView, RevisionView, RolloutState, RolloutView, ServiceView
+from orca.model.deploys.requests import RevisionView
 from orca.model.ids import AllocationId, LeaseEpoch, NodeId, ProjectName, ServiceId, singleton_lease
-from orca.model.image_pin import pin_of
-from orca.model.lock_and_lease_view import LeaseView
-from orca.model.node import NodeAvailability, NodeFacts
-from orca.model.spec import ServiceSpec, WasmModule
+from orca.model.images.pins import pin_of
+from orca.model.nodes.facts import NodeAvailability, NodeFacts
+from orca.model.replicas.allocation import Allocation, AllocationStatus, DesiredStatus, Phase
+from orca.model.services.locks_and_leases import LeaseView
+from orca.model.services.views import AllocationView, NodeView, RolloutState, RolloutView, ServiceView
+from orca.model.spec.service import ServiceSpec, WasmModule
 
 Statuses = Mapping[AllocationId, AllocationStatus]
 

@@ -13,8 +13,8 @@ from typing import BinaryIO, Final
 import trio
 
 from node.store.data_directory import make_private_directory
-from orca.atomic_files import sync_directory
 from orca.errors import InvalidRequestError, NotAvailableError, OrcaError, PayloadTooLargeError, StoreFullError
+from orca.host.atomic_files import sync_directory
 from orca.model.ids import BlobDigest
 from orca.model.units import format_bytes
 

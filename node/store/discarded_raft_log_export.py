@@ -12,8 +12,8 @@ from consensus.log_store_interface import Entry, EntryKind, LoadedLog, decode_me
 from consensus.state.commands import decode_command
 from node.store.node_identity import give_up_founding
 from node.store.raft_log_store import FileLogStore
-from orca.atomic_files import sync_directory
 from orca.errors import OrcaError, StoreFullError
+from orca.host.atomic_files import sync_directory
 from orca.model.units import WallMs
 
 FOLDER: Final = "set-aside"

@@ -14,13 +14,13 @@ import msgspec
 import structlog
 import trio
 
-from node.core.event_identity import truncated
-from node.core.event_retention_interface import NewRetention
+from node.core.alerts.event_retention_interface import NewRetention
+from node.core.monitoring.event_identity import truncated
 from node.store.events_retained_for_alerts import RetainedEvents
 from node.store.lmdb_environment import Environment
 from node.store.transaction import Database, ReadView, WriteView
 from orca.errors import UNREADABLE, InvalidRequestError, OrcaError
-from orca.model.event import CLUSTER_KINDS, EventKind, NodeEvent, Severity
+from orca.model.events import CLUSTER_KINDS, EventKind, NodeEvent, Severity
 from orca.model.ids import AllocationId, NodeId, ServiceId
 from orca.model.units import WallMs
 

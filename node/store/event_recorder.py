@@ -4,11 +4,11 @@ import logging
 
 import structlog
 
-from node.core.event_identity import EventDraft, Wording, shared_fingerprint, truncated
+from node.core.monitoring.event_identity import EventDraft, Wording, shared_fingerprint, truncated
 from node.store.event_log import EventLog
-from orca.clock_rng_ids import Clock
-from orca.model.event import EventKind, Severity
+from orca.model.events import EventKind, Severity
 from orca.model.ids import ServiceId
+from orca.timing.clock_rng_ids import Clock
 
 _LEVELS = {Severity.INFO: logging.INFO, Severity.WARNING: logging.WARNING, Severity.ERROR: logging.ERROR}
 _log = structlog.get_logger("orca.node")

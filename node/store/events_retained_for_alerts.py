@@ -10,11 +10,11 @@ from typing import Final
 
 import msgspec
 
-from node.core.event_retention_interface import RETAINED_BYTES_MAX, NewRetention
+from node.core.alerts.event_retention_interface import RETAINED_BYTES_MAX, NewRetention
 from node.store.lmdb_environment import Environment
 from node.store.transaction import Database, WriteView
 from orca.errors import UNREADABLE
-from orca.model.event import NodeEvent
+from orca.model.events import NodeEvent
 
 _PREFIX: Final = b"standing/"
 

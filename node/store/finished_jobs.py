@@ -7,8 +7,8 @@ import msgspec
 from node.store.lmdb_environment import Environment
 from node.store.transaction import Database, ReadView, WriteView
 from orca.errors import UNREADABLE, StoreCorruptError
-from orca.model.allocation import AllocationStatus
 from orca.model.ids import AllocationId
+from orca.model.replicas.allocation import AllocationStatus
 
 _PREFIX: Final = b"ended/"
 _AFTER: Final = b"ended0"

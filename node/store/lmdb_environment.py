@@ -19,7 +19,6 @@ from node.store import integrity_check
 from node.store.data_directory import DataDirectory
 from node.store.transaction import Database, Handles, ReadView, WriteView
 from node.store.writer_thread import Job, WriterThread
-from orca.atomic_files import sync_directory
 from orca.errors import (
     InvalidConfigError,
     NotAvailableError,
@@ -27,6 +26,7 @@ from orca.errors import (
     StoreCorruptError,
     StoreFullError,
 )
+from orca.host.atomic_files import sync_directory
 from orca.model.units import format_bytes
 
 MAP_BYTES_DEFAULT: Final = 2**30

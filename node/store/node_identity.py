@@ -5,9 +5,9 @@ import msgspec
 from node.store.checksums import add_checksum, verify_checksum
 from node.store.lmdb_environment import Environment
 from node.store.transaction import Database, ReadView, WriteView
-from orca.clock_rng_ids import IdSource
 from orca.errors import UNREADABLE, ConflictError, StoreCorruptError
 from orca.model.ids import ClusterId, NodeId
+from orca.timing.clock_rng_ids import IdSource
 
 _KEY = b"identity"
 _RESTORE = b"restore/begun"

@@ -45,8 +45,8 @@ from node.store.raft_log_records import (
     read_record,
     read_records,
 )
-from orca.atomic_files import sync_directory
 from orca.errors import UNREADABLE, StoreCorruptError, StoreFullError
+from orca.host.atomic_files import sync_directory
 from orca.model.ids import LogIndex, Term
 
 ENTRIES_PER_RECORD: Final = 1024

@@ -8,7 +8,7 @@ from typing import Final
 import msgspec
 import trio
 
-from node.core.wakeup import Wakeup
+from node.core.tasks.wakeup import Wakeup
 from node.runtime.interface import AttachableRuntime, ExecRequest, ExecSession, Runtime, Workload
 from orca.errors import ConflictError, DeployFailedError, OrcaError
 from orca.model.ids import AllocationId

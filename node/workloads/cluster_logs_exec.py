@@ -13,14 +13,14 @@ from typing import Final
 import msgspec
 import trio
 
-from consensus.state.update_queries import is_shut
+from consensus.state.queries.updates.status import is_shut
 from node.api.caller import Caller
 from node.api.peer_client import RESPONSE_TIMEOUT_S, PeerClients, describe_unreachable
 from node.api.query_param_types import LogsQuery, StatsQuery
-from node.core.observed_state_watch import WatchedObservedTable
-from node.core.redaction import Redact
-from node.core.state_freshness import StateReader
-from node.proxy.output_gate import ConfirmWrites, confirm_nothing
+from node.core.secrets.redaction import Redact
+from node.core.state.freshness import StateReader
+from node.core.state.observed_state_watch import WatchedObservedTable
+from node.proxy.output_hold import ConfirmWrites, confirm_nothing
 from node.runtime.interface import ExecRequest, ExecSession
 from node.workloads.local_logs_exec import LocalAllocations
 from node.workloads.log_archive.cluster_search import ClusterSearch
@@ -30,8 +30,9 @@ from node.workloads.operator_writes import OperatorWrites, confirmed_session
 from node.workloads.remote_exec import remote_exec
 from node.workloads.replica_selector import PlacedReplica, ReplicaSelector
 from orca.errors import ConflictError, NotFoundError, OrcaError
-from orca.model.core_api_view import LogRecord, NodeSilence, StatsView
 from orca.model.ids import AllocationId, NodeId, split_service_id
+from orca.model.monitoring.views import LogRecord, StatsView
+from orca.model.observation import NodeSilence
 from orca.model.units import WallMs
 
 BUFFER: Final = 256

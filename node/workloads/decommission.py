@@ -15,18 +15,18 @@ import trio
 from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
-from consensus.state.transfer_records import VolumeRef
+from consensus.state.records.volume_transfers import VolumeRef
 from node.app_data.volumes.transfer.local_volumes import LocalVolume, LocalVolumes, on_disk
 from node.app_data.volumes.transfer.messages import Storage
 from node.cluster.setup import ClusterServices
 from node.feature import Feature, NodeContext
 from node.runtime.interface import InstanceState, Runtime
 from node.workloads.runtime_factory import Runtimes
-from orca.child_processes import run_program
 from orca.errors import ConflictError, OrcaError, RuntimeUnavailableError
+from orca.host.child_processes import run_program
 from orca.model.ids import NodeId
-from orca.model.spec import RuntimeKind
-from orca.model.storage import volumes_of
+from orca.model.spec.service import RuntimeKind
+from orca.model.volumes.storage import volumes_of
 
 _log = structlog.get_logger("orca.node")
 POLL_S: Final = 0.5

@@ -11,16 +11,16 @@ from typing import Final
 import trio
 
 from consensus.state.cluster import ClusterState
-from consensus.state.transfer_records import Cleanup
+from consensus.state.records.volume_transfers import Cleanup
 from node.app_data.backups.coverage import mounts_by_volume
-from node.app_data.failover_setup import Failover
+from node.app_data.failover.setup import Failover
 from node.app_data.volumes.transfer.local_volumes import disk_usage, on_disk
 from node.runtime.docker.image.inventory import ImageInventory
 from node.workloads.log_archive.store import DIRECTORY_NAME as LOG_ARCHIVE
 from orca.errors import OrcaError
-from orca.model.disk_usage import DiskReply, Usage, UsageKind
 from orca.model.ids import NodeId, ProjectName
-from orca.model.own_files import SET_ASIDE_DIRECTORY
+from orca.model.nodes.disk_usage import DiskReply, Usage, UsageKind
+from orca.model.replicas.own_files import SET_ASIDE_DIRECTORY
 
 MEASURE_S: Final = 60.0
 """What is not measured by then is listed without a size."""

@@ -12,16 +12,16 @@ import structlog
 import trio
 
 from consensus.state.cluster import ClusterState
-from consensus.state.records import ServiceRecord
-from node.core.wakeup import Wakeup
+from consensus.state.records.services import ServiceRecord
+from node.core.tasks.wakeup import Wakeup
 from node.runtime.docker.runtime import DockerRuntime
 from node.workloads.reconciler.events_and_effects import Assignment
 from node.workloads.start_preparation import WorkloadBuilder
 from orca.errors import OrcaError
-from orca.model.allocation import Allocation
 from orca.model.ids import AllocationId, NodeId
-from orca.model.secrets import secrets_of
-from orca.model.spec import ServiceSpec
+from orca.model.replicas.allocation import Allocation
+from orca.model.secrets.references import secrets_of
+from orca.model.spec.service import ServiceSpec
 
 _log = structlog.get_logger("orca.reconciler")
 

@@ -6,8 +6,8 @@ import trio
 from node.cluster.fact_publisher import LocalNode
 from node.store.finished_jobs import FinishedJobs
 from orca.errors import OrcaError
-from orca.model.allocation import AllocationStatus
 from orca.model.ids import AllocationId
+from orca.model.replicas.allocation import AllocationStatus
 
 _log = structlog.get_logger("orca.node")
 

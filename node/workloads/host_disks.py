@@ -11,7 +11,7 @@ from typing import Final
 import trio
 
 from node.cluster.fact_publisher import LocalNode
-from node.core.sick_nodes import DISK_CHECK_S
+from node.core.state.sick_nodes import DISK_CHECK_S
 from node.runtime.docker.runtime import DockerRuntime
 
 FULL_BYTES: Final = 16 * 2**20

@@ -9,21 +9,21 @@ import msgspec
 import trio
 
 from consensus.driver import ReplicaDriver
-from node.core.observed_state_watch import WatchedObservedTable
-from node.core.service_lookup import require_service
+from node.core.services.lookup import require_service
+from node.core.state.observed_state_watch import WatchedObservedTable
 from node.runtime.docker.runtime import DockerRuntime
 from node.runtime.interface import ExecRequest, ExecSession, InstanceStats, LogLine, Runtime
 from node.workloads.attached_runs import AttachedRuns
 from node.workloads.log_merge import merge_logs, send_line
 from node.workloads.replica_selector import PlacedReplica, ReplicaSelector
-from orca.clock_rng_ids import Clock
 from orca.errors import NotAvailableError, NotFoundError, OrcaError
-from orca.model.allocation import TERMINAL_PHASES, Allocation, DesiredStatus
-from orca.model.attached_run import is_attached
-from orca.model.core_api_view import LogRecord, StatsView
 from orca.model.ids import AllocationId, NodeId
-from orca.model.spec import RuntimeKind
+from orca.model.monitoring.views import LogRecord, StatsView
+from orca.model.replicas.allocation import TERMINAL_PHASES, Allocation, DesiredStatus
+from orca.model.spec.attached_run import is_attached
+from orca.model.spec.service import RuntimeKind
 from orca.model.units import WallMs
+from orca.timing.clock_rng_ids import Clock
 
 LOG_BUFFER: Final = 256
 STATS_DEADLINE_S: Final = 5.0

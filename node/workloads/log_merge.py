@@ -9,7 +9,7 @@ from collections.abc import AsyncGenerator
 
 import trio
 
-from orca.model.core_api_view import LogRecord
+from orca.model.monitoring.views import LogRecord
 
 
 async def send_line(channel: trio.MemorySendChannel[LogRecord], record: LogRecord) -> None:

@@ -13,13 +13,13 @@ from typing import Final
 from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
-from node.proxy.output_gate import ConfirmWrites
+from node.proxy.output_hold import ConfirmWrites
 from node.runtime.interface import ExecSession, LogStream
 from orca.errors import NotAvailableError, OrcaError
-from orca.model.allocation import DesiredStatus
-from orca.model.failover import WriteHold
+from orca.model.failover.settings import WriteHold
 from orca.model.ids import AllocationId
-from orca.model.replication import replicates_itself
+from orca.model.replicas.allocation import DesiredStatus
+from orca.model.replicas.replication import replicates_itself
 
 PATIENCE_S: Final = 10.0
 """How long the end of a command waits while no standby receives anything."""

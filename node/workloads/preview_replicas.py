@@ -11,11 +11,11 @@ import structlog
 import trio
 from msgspec.structs import replace
 
-from consensus.state.volume_groups import is_inside
-from orca.model.connectivity import replica_names, with_options
+from consensus.state.queries.volumes.groups import is_inside
 from orca.model.ids import ProjectName
-from orca.model.job_derivation import is_run
-from orca.model.spec import MountKind, MountSpec, ServiceSpec
+from orca.model.spec.connectivity import replica_names, with_options
+from orca.model.spec.job_derivation import is_run
+from orca.model.spec.service import MountKind, MountSpec, ServiceSpec
 
 _log = structlog.get_logger("orca.previews")
 OOM_SCORE: Final = 1000

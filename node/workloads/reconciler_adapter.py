@@ -8,7 +8,7 @@ from typing import assert_never
 from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
-from node.core.permit import NO_PERMIT, Permit
+from node.core.services.permit import NO_PERMIT, Permit
 from node.workloads.health.machine import (
     BecameReady,
     BecameUnready,
@@ -18,9 +18,9 @@ from node.workloads.health.machine import (
     StillStarting,
 )
 from node.workloads.reconciler.events_and_effects import Assignment, AssignmentsChanged, HealthChanged, HealthVerdict
-from orca.model.allocation import Allocation, AllocationStatus, Phase
 from orca.model.ids import AllocationId, NodeId
-from orca.model.spec import RestartSpec, ServiceSpec
+from orca.model.replicas.allocation import Allocation, AllocationStatus, Phase
+from orca.model.spec.service import RestartSpec, ServiceSpec
 
 
 class AssignmentTracker:

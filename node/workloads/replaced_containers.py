@@ -10,11 +10,11 @@ from typing import Final
 import trio
 
 from consensus.state.cluster import ClusterState
-from node.app_data.pool_members.start_gate import StartGate
+from node.app_data.pool_members.start_guard import StartGate
 from node.feature import NodeContext
 from node.runtime.docker.container.leftover_processes import LiveContainer, kill_leftover_processes
 from node.runtime.docker.runtime import DockerRuntime
-from orca.model.event import EventKind, Severity
+from orca.model.events import EventKind, Severity
 from orca.model.ids import display_name
 
 INTERVAL_S: Final = 2.0

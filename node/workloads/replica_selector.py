@@ -2,8 +2,8 @@
 
 import msgspec
 
-from orca.model.allocation import Allocation
 from orca.model.ids import AllocationId, NodeId, ProjectName, ServiceId, split_service_id
+from orca.model.replicas.allocation import Allocation
 
 
 class ReplicaSelector(msgspec.Struct, frozen=True, kw_only=True):

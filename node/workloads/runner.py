@@ -9,16 +9,16 @@ import msgspec
 from consensus.scheduler.reconciliation.rollout_pacing import needs_probation
 from consensus.scheduler.run_overlap import usual_run_of
 from consensus.state.cluster import ClusterState
-from consensus.state.kept_hostnames import HOSTNAME_DIGITS
-from node.app_data.pool_members.start_gate import StartGate, hold_back_unstored
+from consensus.state.queries.failover.kept_hostnames import HOSTNAME_DIGITS
+from node.app_data.pool_members.start_guard import StartGate, hold_back_unstored
 from node.app_data.postgres.driver import MemberDriver
 from node.app_data.postgres.member import Decision
 from node.app_data.volumes.transfer.ownership_check import OwnershipCheck
 from node.cluster.setup import ClusterServices
-from node.core.callback_hooks import Hook
-from node.core.credential_masking import ciphertexts_in
-from node.core.event_identity import OOM_KILL, EventDraft
-from node.core.permit import Permit
+from node.core.monitoring.event_identity import OOM_KILL, EventDraft
+from node.core.secrets.credential_masking import ciphertexts_in
+from node.core.services.permit import Permit
+from node.core.tasks.callback_hooks import Hook
 from node.feature import NodeContext
 from node.runtime.docker.runtime import DockerRuntime
 from node.runtime.interface import ProcessKilled, Runtime, RuntimeEvent, RuntimeStateChanged, Workload
@@ -53,12 +53,12 @@ from node.workloads.reconciler.machine import Reconciler
 from node.workloads.reconciler_adapter import AssignmentTracker, affects_routes, is_final, verdict_of
 from node.workloads.singletons.setup import make_singletons
 from node.workloads.start_preparation import WorkloadBuilder
-from orca.model.allocation import Allocation, AllocationStatus, Endpoint, Phase
-from orca.model.event import EventKind, Severity
-from orca.model.healthcheck import Healthcheck
+from orca.model.events import EventKind, Severity
 from orca.model.ids import AllocationId, display_name
-from orca.model.spec import RuntimeKind, ServiceSpec
-from orca.model.storage import local_volumes
+from orca.model.replicas.allocation import Allocation, AllocationStatus, Endpoint, Phase
+from orca.model.spec.healthcheck import Healthcheck
+from orca.model.spec.service import RuntimeKind, ServiceSpec
+from orca.model.volumes.storage import local_volumes
 
 
 class Traffic(typing.Protocol):

@@ -16,9 +16,9 @@ from node.runtime.interface import Runtime, Workload
 from node.runtime.wasm.driver import WasmRuntime
 from node.runtime.wasm.volume_backup import WasmVolumeData
 from orca.errors import OrcaError, RuntimeUnavailableError
-from orca.model.event import EventKind, Severity
+from orca.model.events import EventKind, Severity
 from orca.model.ids import ProjectName, display_name
-from orca.model.spec import RuntimeKind
+from orca.model.spec.service import RuntimeKind
 
 if TYPE_CHECKING:
     from node.runtime.docker import DockerRuntime

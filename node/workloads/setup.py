@@ -9,7 +9,7 @@ import trio
 from node.api.routing import routes_of
 from node.app_data.backups.restore_locks import RestoreLocks
 from node.app_data.endpoints.compose_projects import ComposeProjectEndpoints
-from node.app_data.failover_setup import Failover
+from node.app_data.failover.setup import Failover
 from node.app_data.volume_setup import transfer_context, volume_feature
 from node.app_data.volumes.api_operations import ProjectFiles, StorageService
 from node.app_data.volumes.bind_path_inspection import PathSurvey
@@ -24,8 +24,8 @@ from node.app_data.volumes.transfer.context import TransferContext
 from node.app_data.volumes.transfer.local_volumes import LocalVolumes
 from node.app_data.volumes.volume_monitor import VolumeMonitor
 from node.cluster.setup import ClusterServices
-from node.core.egress import Egress
-from node.core.supervisor import Tasks
+from node.core.network.egress import Egress
+from node.core.tasks.supervisor import Tasks
 from node.feature import Feature, NodeContext
 from node.mesh.stream_purpose import Purpose
 from node.proxy.server import ProxyServer
@@ -50,7 +50,7 @@ from node.workloads.replaced_containers import kill_replaced_containers
 from node.workloads.runner import ReplicaRunner, Traffic
 from node.workloads.runtime_factory import Runtimes
 from node.workloads.start_preparation import WorkloadBuilder
-from orca.model.failover import WriteHold
+from orca.model.failover.settings import WriteHold
 from orca.model.ids import NodeId
 from orca.model.sources.directories import ROOT_SUFFIX
 

@@ -5,10 +5,10 @@ from collections.abc import Iterable, Mapping
 import msgspec
 
 from node.api.caller import Caller
-from orca.model.allocation import DesiredStatus
-from orca.model.core_api_view import AllocationView, ServicesReply, ServiceView, StatusReply
 from orca.model.ids import NodeId
-from orca.model.member_view import MemberState, MemberView
+from orca.model.nodes.members import MemberState, MemberView
+from orca.model.replicas.allocation import DesiredStatus
+from orca.model.services.views import AllocationView, ServicesReply, ServiceView, StatusReply
 
 
 class NodeLiveness(msgspec.Struct, frozen=True):

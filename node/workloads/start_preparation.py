@@ -7,7 +7,7 @@ import trio
 from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
-from consensus.state.kept_hostnames import kept_hostname
+from consensus.state.queries.failover.kept_hostnames import kept_hostname
 from node.app_data.backups.restore_locks import RestoreLocks
 from node.app_data.postgres.container import supervised
 from node.app_data.volumes.mounts import Mounts
@@ -23,8 +23,8 @@ from node.workloads.preview_replicas import as_preview_of
 from node.workloads.reconciler.events_and_effects import Assignment
 from orca.errors import NotAvailableError
 from orca.model.ids import AllocationId
-from orca.model.image_pin import image_of, pin_of
-from orca.model.spec import ServiceSpec, blobs_of
+from orca.model.images.pins import image_of, pin_of
+from orca.model.spec.service import ServiceSpec, blobs_of
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -15,11 +15,11 @@ from urllib.parse import unquote, urlsplit
 
 import requests
 
-from orca import host_certificates
 from orca.bundle.archive import Archive
 from orca.bundle.lock import NODE_PLATFORMS, PYTHON, SITE_PACKAGES, Pins, python_of
 from orca.errors import NotAvailableError
-from orca.host_trust import trust_host_authorities
+from orca.host import host_certificates
+from orca.host.host_trust import trust_host_authorities
 
 _MIRROR_VARIABLE: Final = "CONDA_CHANNEL_ALIAS"
 """Conda reads the address of a mirror from the same variable."""

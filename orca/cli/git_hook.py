@@ -22,11 +22,11 @@ from orca.cli.parser_and_dispatch import Session, first_error, report_error
 from orca.cli.services.deploy_commit import CommitDeploy
 from orca.commands.consent import Consent
 from orca.commands.deploy import DeployOptions
-from orca.commit_outcome import OUTCOME_FILE, TRIED_FILES_VARIABLE, WEBHOOK_VARIABLE
 from orca.errors import InvalidRequestError, OrcaError, to_body
-from orca.git_checkout import Checkout, MissingContent, checkout_path, describe_commit
-from orca.model.deploy_ticket import TICKET_VARIABLE
-from orca.model.git_push import BRANCHES
+from orca.git.commit_outcome import OUTCOME_FILE, TRIED_FILES_VARIABLE, WEBHOOK_VARIABLE
+from orca.git.git_checkout import Checkout, MissingContent, checkout_path, describe_commit
+from orca.model.deploys.git_push import BRANCHES
+from orca.model.deploys.tickets import TICKET_VARIABLE
 from orca.model.ids import ProjectName
 from orca.model.updates.progress import REHEARSAL_MARK, RehearsalRequest
 

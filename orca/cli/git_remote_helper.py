@@ -16,7 +16,6 @@ from typing import Final
 
 import trio
 
-from orca.child_processes import run_program
 from orca.cli.interrupt import exit_on_interrupt
 from orca.cli.operating_system import exit_unless_unix, name_process
 from orca.cli.output.console import Console
@@ -24,8 +23,9 @@ from orca.cli.parser_and_dispatch import Session, first_error, report_error
 from orca.client.retrying_caller import Caller
 from orca.client.ssh import MAY_PROMPT
 from orca.errors import InvalidRequestError, NotFoundError, OrcaError
+from orca.host.child_processes import run_program
 from orca.http import HttpStream, Request, Response, StreamResponse, serve_http
-from orca.model.git_push import OBJECT_FORMAT_HEADER
+from orca.model.deploys.git_push import OBJECT_FORMAT_HEADER
 from orca.version import VERSION
 
 CHUNK_TIMEOUT_S: Final = 300.0

@@ -15,8 +15,8 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
     from orca.config import NodeConfig
-    from orca.model.backup import RestoreOptions
-    from orca.model.join_token import JoinOptions
+    from orca.model.access.join_token import JoinOptions
+    from orca.model.backups.views import RestoreOptions
 
 _INSTALL_OPTIONS = (
     option("--install", "is_installed", is_flag=True, help="Run the node as a systemd unit; see `orca system`."),
@@ -83,7 +83,7 @@ def up_command(
     if restore is not None:
         from orca.cli.arguments.recovery_key_input import read_recovery_key
         from orca.cli.confirmation import agrees, can_ask
-        from orca.model.backup import RestoreOptions
+        from orca.model.backups.views import RestoreOptions
 
         options = RestoreOptions(
             file=restore,
@@ -140,7 +140,7 @@ def join_command(
 ) -> int:
     """Join a cluster."""
     from orca.errors import InvalidRequestError
-    from orca.model.join_token import JoinOptions
+    from orca.model.access.join_token import JoinOptions
 
     _check_unit_name(unit_name, is_installed=is_installed)
     if is_only and is_installed:
@@ -240,7 +240,7 @@ def _read_token(session: Session, token: str | None, token_file: str | None) -> 
     from getpass import getpass
 
     from orca.errors import InvalidRequestError
-    from orca.model.join_token import TOKEN_ENV
+    from orca.model.access.join_token import TOKEN_ENV
     from orca.text import read_text_file
 
     if token is not None and token_file is not None:
@@ -262,7 +262,7 @@ def _read_token(session: Session, token: str | None, token_file: str | None) -> 
 
 def _validate_token(token: str) -> str:
     from orca.errors import InvalidRequestError
-    from orca.model.join_token import parse_join_token
+    from orca.model.access.join_token import parse_join_token
 
     try:
         return parse_join_token(token).text()

@@ -4,10 +4,10 @@ from typing import Final
 from urllib.parse import quote
 
 from orca.client.call_group import CallGroup
-from orca.model.alert import AcknowledgeRequest, AlertsReply, ResolveRequest, SilenceRequest, SilencesReply
-from orca.model.custom_alert_rule import OwnRule, OwnRulesReply, OwnRulesRequest
+from orca.model.alerts.custom_rules import OwnRule, OwnRulesReply, OwnRulesRequest
+from orca.model.alerts.notification_channels import ChannelRequest, ChannelsReply, ChannelTestReply
+from orca.model.alerts.views import AcknowledgeRequest, AlertsReply, ResolveRequest, SilenceRequest, SilencesReply
 from orca.model.ids import ChannelName, SilenceId
-from orca.model.notification_channel_view import ChannelRequest, ChannelsReply, ChannelTestReply
 
 TEST_TIMEOUT_S: Final = 60.0
 

@@ -35,41 +35,8 @@ from orca.client.typed_streams import Guarded, build_lines, events, line_items, 
 from orca.client.volumes import VolumeCalls
 from orca.client.webhooks import WebhookCalls
 from orca.http import Connect, Headers, HttpStream
-from orca.model.build import BUILD_MEDIA, BUILD_PROJECT_HEADER, CLAIM_HEADER, ContextClaim, ContextListing
-from orca.model.certificate_view import CertificatesReply, UseIssuerRequest
-from orca.model.core_api_view import (
-    ChangeReply,
-    ChangeRequest,
-    DeployRequest,
-    ImageBuild,
-    LogRecord,
-    NodeSilence,
-    RestartRequest,
-    RollbackRequest,
-    ScaleRequest,
-    ServicesReply,
-)
-from orca.model.deploy_ticket import TICKET_HEADER, TicketReply
-from orca.model.doctor import DoctorReply
-from orca.model.event import NodeEvent
-from orca.model.ids import AllocationId, BlobDigest, ProjectName, RequestId, SecretId, ServiceId, SpecRevision, TokenId
-from orca.model.incident_report import AccountUpdate
-from orca.model.lock_view import LockRequest, LocksReply
-from orca.model.member_view import GossipReply, KeysReply, RotateRequest, UserEventRequest
-from orca.model.node_loss_view import NodeLossReply
-from orca.model.placement_and_drain_view import CordonRequest, DrainRequest, LabelRequest, NodeCareReply, UndrainRequest
-from orca.model.plan_view import PlanReply
-from orca.model.postgres import SwitchoverReply, SwitchoverRequest
-from orca.model.project_view import ActionPlan
-from orca.model.quorum_view import QuorumReply, RecoverRequest
-from orca.model.quota_view import QuotaRequest, QuotasReply
-from orca.model.rebalance_view import RebalanceReply, RebalanceRequest
-from orca.model.registry_credentials import BUILD_LOGINS_HEADER
-from orca.model.removal import RemovalRequest
-from orca.model.route_view import MaintenanceRequest
-from orca.model.secret_view import DataKeyReply, SecretsChangeReply, SetSecretsRequest
-from orca.model.session_view import LoginCodeReply
-from orca.model.token_and_ca_view import (
+from orca.model.access.api_tokens_and_audit import ApiTokenView, CreateApiTokenRequest
+from orca.model.access.join_tokens_and_cas import (
     AuthoritiesReply,
     CreateTokenRequest,
     LeaveNodeRequest,
@@ -77,7 +44,40 @@ from orca.model.token_and_ca_view import (
     NodeRemoval,
     TokenReply,
 )
-from orca.model.token_audit_view import ApiTokenView, CreateApiTokenRequest
+from orca.model.access.sessions import LoginCodeReply
+from orca.model.alerts.incident_report import AccountUpdate
+from orca.model.deploys.locks import LockRequest, LocksReply
+from orca.model.deploys.plans import PlanReply
+from orca.model.deploys.removal import RemovalRequest
+from orca.model.deploys.requests import (
+    ChangeReply,
+    ChangeRequest,
+    DeployRequest,
+    RestartRequest,
+    RollbackRequest,
+    ScaleRequest,
+)
+from orca.model.deploys.tickets import TICKET_HEADER, TicketReply
+from orca.model.events import NodeEvent
+from orca.model.ids import AllocationId, BlobDigest, ProjectName, RequestId, SecretId, ServiceId, SpecRevision, TokenId
+from orca.model.images.build import BUILD_MEDIA, BUILD_PROJECT_HEADER, CLAIM_HEADER, ContextClaim, ContextListing
+from orca.model.images.build_request import ImageBuild
+from orca.model.images.registry_credentials import BUILD_LOGINS_HEADER
+from orca.model.ingress.certificates import CertificatesReply, UseIssuerRequest
+from orca.model.ingress.routes import MaintenanceRequest
+from orca.model.monitoring.doctor import DoctorReply
+from orca.model.monitoring.views import LogRecord
+from orca.model.nodes.loss import NodeLossReply
+from orca.model.nodes.members import GossipReply, KeysReply, RotateRequest, UserEventRequest
+from orca.model.nodes.placement import CordonRequest, DrainRequest, LabelRequest, NodeCareReply, UndrainRequest
+from orca.model.nodes.quorum import QuorumReply, RecoverRequest
+from orca.model.nodes.rebalancing import RebalanceReply, RebalanceRequest
+from orca.model.observation import NodeSilence
+from orca.model.postgres import SwitchoverReply, SwitchoverRequest
+from orca.model.projects.quotas import QuotaRequest, QuotasReply
+from orca.model.projects.views import ActionPlan
+from orca.model.secrets.views import DataKeyReply, SecretsChangeReply, SetSecretsRequest
+from orca.model.services.views import ServicesReply
 from orca.model.units import WallMs
 from orca.model.updates.following import ApplyImagesRequest, UpdatesReply
 from orca.model.updates.progress import UpdateView

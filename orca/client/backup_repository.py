@@ -7,8 +7,7 @@ import msgspec
 from orca.client.call_group import JSON_HEADERS, open_stream
 from orca.client.responses import decoded
 from orca.client.retrying_caller import Caller
-from orca.model.backup import VolumeRestored
-from orca.model.backup_repository import (
+from orca.model.backups.repository import (
     RepositoryKeyRequest,
     RepositoryReply,
     RepositoryRequest,
@@ -18,6 +17,7 @@ from orca.model.backup_repository import (
     VolumeRestoreRequest,
     WorkReply,
 )
+from orca.model.backups.views import VolumeRestored
 
 WORK_TIMEOUT_S: Final = 7 * 86_400.0
 """The node responds when the work is done, and gives up by itself if that stalls."""

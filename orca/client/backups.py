@@ -16,7 +16,7 @@ from orca.client.node_discovery import NodeAddress
 from orca.client.retrying_caller import Caller
 from orca.client.typed_streams import SSE_SILENCE_S, Guarded
 from orca.errors import InvalidRequestError
-from orca.model.backup import BackupsReply, RecoveryKeyRequest
+from orca.model.backups.views import BackupsReply, RecoveryKeyRequest
 from orca.model.ids import RequestId
 
 DISCARD_S: Final = 5.0

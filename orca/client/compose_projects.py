@@ -5,8 +5,8 @@ from urllib.parse import quote
 
 from orca.client.call_group import CallGroup
 from orca.client.reads import target_of
-from orca.model.compose_project_view import Adoption, AdoptRequest, ComposeProjectReply
 from orca.model.ids import ProjectName
+from orca.model.projects.compose_adoption import Adoption, AdoptRequest, ComposeProjectReply
 
 STOP_TIMEOUT_S: Final = 1800.0
 """Containers stop in dependency order, each with its own grace period."""

@@ -19,8 +19,8 @@ from orca.client.node_discovery import NodeAddress, parse_address
 from orca.client.responses import decoded
 from orca.client.synchronous_reads import BlockingReader
 from orca.errors import InvalidRequestError, NodeUnreachableError, NotFoundError, OrcaError
-from orca.model.core_api_view import StatusReply
-from orca.model.member_view import NodesReply
+from orca.model.nodes.members import NodesReply
+from orca.model.services.views import StatusReply
 
 PROBE_S: Final = 3.0
 """Time for a node to respond while there are others to try."""

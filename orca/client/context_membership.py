@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from orca.client.contexts import SavedContext, SavedNode
 from orca.client.node_discovery import NodeAddress, parse_address
 from orca.errors import InvalidRequestError
-from orca.model.member_view import MemberState, MemberView, NodesReply
+from orca.model.nodes.members import MemberState, MemberView, NodesReply
 
 STALE_MS: Final = 10_000
 """A node that has not heard from a leader for this long may be cut off, or removed without knowing it."""

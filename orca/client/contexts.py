@@ -9,8 +9,8 @@ from typing import Final
 
 import msgspec
 
-from orca.atomic_files import replace_file
 from orca.errors import UNREADABLE, InvalidRequestError, NotFoundError
+from orca.host.atomic_files import replace_file
 from orca.text import decode_text
 
 DEFAULT_CONTEXT: Final = "default"

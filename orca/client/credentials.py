@@ -8,7 +8,7 @@ import msgspec
 
 from orca.client.node_discovery import NodeAddress
 from orca.errors import InvalidRequestError
-from orca.host_trust import client_context
+from orca.host.host_trust import client_context
 from orca.text import decode_text
 
 if TYPE_CHECKING:

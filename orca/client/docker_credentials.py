@@ -8,7 +8,7 @@ from typing import Any, Final
 import trio
 
 from orca.errors import NotAvailableError
-from orca.model.registry_credentials import RegistryCredentials
+from orca.model.images.registry_credentials import RegistryCredentials
 
 HELPER_TIMEOUT_S: Final = 10.0
 

@@ -12,8 +12,8 @@ from orca.client.reads import target_of
 from orca.client.retrying_caller import Caller
 from orca.client.typed_streams import Guarded
 from orca.client.volumes import TRANSFER_TIMEOUT_S
-from orca.model.earlier_files import FileQuery, Listing, VersionQuery, VersionsReply
 from orca.model.ids import ProjectName
+from orca.model.restores.earlier_files import FileQuery, Listing, VersionQuery, VersionsReply
 
 
 class EarlierFileCalls(CallGroup):

@@ -4,7 +4,7 @@ from typing import Final
 from urllib.parse import quote
 
 from orca.client.call_group import CallGroup
-from orca.model.public_address import FloatingIpRequest, PublicAddressReply, ZoneRequest
+from orca.model.ingress.public_address import FloatingIpRequest, PublicAddressReply, ZoneRequest
 
 _PATH: Final = "/v1/public-address"
 _PUT_TIMEOUT_S: Final = 60.0

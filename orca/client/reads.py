@@ -7,35 +7,27 @@ from orca.client.node_discovery import NodeAddress
 from orca.client.node_release import rejecting_old_node
 from orca.client.responses import Reader, decoded
 from orca.errors import NotFoundError
-from orca.model.alert import AlertCausesReply, AlertsReply, DiagnosisReply, RulesReply, SilencesReply
-from orca.model.ask_view import AlertDigest, AnswerReply
-from orca.model.certificate_view import CertificatesReply
-from orca.model.core_api_view import (
-    AllocationsReply,
-    EventsReply,
-    HistoryReply,
-    NodeView,
-    ReadyReply,
-    ServiceReply,
-    ServicesReply,
-    StatsReply,
-    StatusReply,
-)
-from orca.model.custom_alert_rule import OwnRulesReply
+from orca.model.access.api_tokens_and_audit import ApiTokensReply, AuditReply
+from orca.model.access.join_tokens_and_cas import AuthoritiesReply, TokensReply
+from orca.model.alerts.ask import AlertDigest, AnswerReply
+from orca.model.alerts.custom_rules import OwnRulesReply
+from orca.model.alerts.incident_report import IncidentReport
+from orca.model.alerts.notification_channels import ChannelsReply
+from orca.model.alerts.remedies import RemediesReply
+from orca.model.alerts.views import AlertCausesReply, AlertsReply, DiagnosisReply, RulesReply, SilencesReply
+from orca.model.deploys.locks import LocksReply
+from orca.model.deploys.requests import HistoryReply
 from orca.model.ids import AllocationId, BlobDigest, LogIndex, ProjectName, ServiceId, split_service_id
-from orca.model.incident_report import IncidentReport
-from orca.model.lock_view import LocksReply
-from orca.model.member_view import GossipKeyReply, GossipReply, KeysReply, NodesReply
-from orca.model.notification_channel_view import ChannelsReply
-from orca.model.placement_and_drain_view import NodeCareReply, WhyReply
-from orca.model.quorum_view import QuorumReply
-from orca.model.quota_view import QuotasReply
-from orca.model.remedy import RemediesReply
-from orca.model.route_view import RoutesReply
-from orca.model.secret_view import SecretsReply
-from orca.model.timeseries import SeriesReply
-from orca.model.token_and_ca_view import AuthoritiesReply, TokensReply
-from orca.model.token_audit_view import ApiTokensReply, AuditReply
+from orca.model.ingress.certificates import CertificatesReply
+from orca.model.ingress.routes import RoutesReply
+from orca.model.monitoring.timeseries import SeriesReply
+from orca.model.monitoring.views import EventsReply, StatsReply
+from orca.model.nodes.members import GossipKeyReply, GossipReply, KeysReply, NodesReply
+from orca.model.nodes.placement import NodeCareReply, WhyReply
+from orca.model.nodes.quorum import QuorumReply
+from orca.model.projects.quotas import QuotasReply
+from orca.model.secrets.views import SecretsReply
+from orca.model.services.views import AllocationsReply, NodeView, ReadyReply, ServiceReply, ServicesReply, StatusReply
 from orca.model.units import WallMs
 from orca.release import check_node_release
 

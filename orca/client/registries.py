@@ -5,7 +5,7 @@ from urllib.parse import quote
 from orca.client.call_group import CallGroup
 from orca.client.reads import target_of
 from orca.model.ids import ProjectName
-from orca.model.registry_view import RegistriesReply, RegistryLoginRequest
+from orca.model.images.registries import RegistriesReply, RegistryLoginRequest
 
 
 class RegistryCalls(CallGroup):

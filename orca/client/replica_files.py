@@ -13,7 +13,7 @@ from orca.client.typed_streams import Guarded
 from orca.client.volumes import TRANSFER_TIMEOUT_S
 from orca.http import HttpStream
 from orca.model.ids import AllocationId
-from orca.model.replica_path import TAR, UNCONFIRMED_HEADER, ReplicaPath
+from orca.model.replicas.paths import TAR, UNCONFIRMED_HEADER, ReplicaPath
 
 
 class ReplicaFileCalls:

@@ -5,9 +5,9 @@ from urllib.parse import quote
 
 from orca.client.api import NodeClient
 from orca.client.call_group import CallGroup
-from orca.model.core_api_view import ChangeRequest
+from orca.model.deploys.requests import ChangeRequest
 from orca.model.ids import ProjectName
-from orca.model.restore import CancelRequest, RestorePlan, RestorePoint, RestoreReply, RestoreRequest
+from orca.model.restores.views import CancelRequest, RestorePlan, RestorePoint, RestoreReply, RestoreRequest
 
 PLAN_TIMEOUT_S: Final = 180.0
 """A plan may have to list a remote repository."""

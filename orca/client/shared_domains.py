@@ -5,8 +5,13 @@ from urllib.parse import quote
 
 from orca.client.call_group import CallGroup
 from orca.client.reads import target_of
-from orca.model.domains import DashboardDomainReply, DashboardDomainRequest, SharedDomainsReply, ShareDomainRequest
 from orca.model.ids import ProjectName
+from orca.model.ingress.domains import (
+    DashboardDomainReply,
+    DashboardDomainRequest,
+    SharedDomainsReply,
+    ShareDomainRequest,
+)
 
 _PATH = "/v1/shared-domains"
 _DASHBOARD_PATH = "/v1/dashboard-domain"

@@ -4,8 +4,8 @@ from urllib.parse import quote
 
 from orca.client.call_group import CallGroup
 from orca.client.reads import target_of
-from orca.model.session_view import SessionReply
-from orca.model.sso import (
+from orca.model.access.sessions import SessionReply
+from orca.model.access.sso import (
     AuthorizationReply,
     SignInReply,
     SignInRequest,

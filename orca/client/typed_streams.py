@@ -12,8 +12,9 @@ from orca.client.responses import BuildLine, LogLine, decode_error, decoded
 from orca.client.stream_parser import LineSplitter, SseMessage, SseParser
 from orca.errors import NodeUnreachableError, OrcaError, PeerProtocolError, from_body
 from orca.http import HttpStream
-from orca.model.core_api_view import LogRecord, NodeSilence
-from orca.model.event import NodeEvent
+from orca.model.events import NodeEvent
+from orca.model.monitoring.views import LogRecord
+from orca.model.observation import NodeSilence
 
 SSE_SILENCE_S: Final = 45.0
 """Idle timeout: three times the node's keep-alive interval."""

@@ -12,10 +12,10 @@ from orca.client.node_discovery import NodeAddress
 from orca.client.reads import target_of
 from orca.client.retrying_caller import Caller
 from orca.client.typed_streams import Guarded
-from orca.model.backup import VolumeRestored
-from orca.model.disk_usage import DiskReply
+from orca.model.backups.views import VolumeRestored
 from orca.model.ids import NodeId, ProjectName, RequestId
-from orca.model.volume_view import VolumeChangeReply, VolumeRequest, VolumesReply
+from orca.model.nodes.disk_usage import DiskReply
+from orca.model.volumes.views import VolumeChangeReply, VolumeRequest, VolumesReply
 
 VolumeAction = Literal["move", "move/cancel", "standby", "standby/remove", "promote"]
 PACKED: Final = "application/gzip"

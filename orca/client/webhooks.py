@@ -3,8 +3,8 @@
 from urllib.parse import quote
 
 from orca.client.call_group import CallGroup
+from orca.model.deploys.webhooks import WebhookRequest, WebhooksReply
 from orca.model.ids import WebhookId
-from orca.model.webhook_view import WebhookRequest, WebhooksReply
 
 
 class WebhookCalls(CallGroup):

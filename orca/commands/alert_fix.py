@@ -12,10 +12,10 @@ from orca.commands.deploy import DeployInput, DeployOptions, deploy_services
 from orca.commands.progress import Report
 from orca.commands.restart import restart_services
 from orca.commands.rollout_tracker import goals_of
-from orca.model.alert import AlertRule, AlertView
-from orca.model.core_api_view import ServiceView
+from orca.model.alerts.remedies import Remedy, RemedyAction
+from orca.model.alerts.views import AlertRule, AlertView
 from orca.model.ids import display_name
-from orca.model.remedy import Remedy, RemedyAction
+from orca.model.services.views import ServiceView
 
 RESOLVE_TIMEOUT_S: Final = 180.0
 """A metric must be normal for a minute, and the series of a removed replica takes another minute to expire."""

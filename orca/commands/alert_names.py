@@ -2,7 +2,7 @@
 
 from orca.commands.ambiguous_names import narrow
 from orca.errors import InvalidRequestError, NotFoundError
-from orca.model.alert import AlertsReply, AlertView
+from orca.model.alerts.views import AlertsReply, AlertView
 from orca.model.ids import ServiceId, display_name, split_service_id
 
 

@@ -7,10 +7,10 @@ import msgspec
 
 from orca.client import NodeClient
 from orca.errors import AmbiguousNameError, NotFoundError
-from orca.model.api_token import SECRET_BYTES, make_api_token
+from orca.model.access.api_token import SECRET_BYTES, make_api_token
+from orca.model.access.api_tokens_and_audit import ApiTokenView, CreateApiTokenRequest
+from orca.model.access.roles_and_ca_states import ApiRole
 from orca.model.ids import ProjectName, TokenId
-from orca.model.roles_and_ca_states import ApiRole
-from orca.model.token_audit_view import ApiTokenView, CreateApiTokenRequest
 
 _ID_BYTES = 5
 

@@ -16,11 +16,11 @@ from orca.commands.rollout_waiter import wait_for
 from orca.commands.run_one_off import start_run
 from orca.commands.terminal_relay import relay
 from orca.errors import DeployFailedError, NodeUnreachableError, NotAvailableError, OrcaError
-from orca.model.allocation import TERMINAL_PHASES, DesiredStatus
-from orca.model.attached_run import as_attached
-from orca.model.core_api_view import AllocationView
 from orca.model.ids import AllocationId, ServiceId
-from orca.model.spec import ServiceSpec
+from orca.model.replicas.allocation import TERMINAL_PHASES, DesiredStatus
+from orca.model.services.views import AllocationView
+from orca.model.spec.attached_run import as_attached
+from orca.model.spec.service import ServiceSpec
 
 _REPORT_S: Final = 5.0
 """The time by which a run's stream and its status, which travel separately, may be apart."""

@@ -3,8 +3,8 @@
 from typing import Final
 
 from orca.client.reads import NodeReads
+from orca.model.access.api_tokens_and_audit import AuditReply, AuditView
 from orca.model.ids import LogIndex
-from orca.model.token_audit_view import AuditReply, AuditView
 from orca.model.units import WallMs
 
 PAGE_RECORDS: Final = 1000

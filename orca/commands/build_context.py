@@ -14,9 +14,9 @@ import msgspec
 from orca.commands.build_requests import request_of
 from orca.commands.dockerignore import IgnoreRules
 from orca.errors import InvalidRequestError, Problem
-from orca.model.build import CONTEXTS_DIRECTORY, BuildSpec
-from orca.model.core_api_view import ImageBuild
-from orca.model.storage import COPIES
+from orca.model.images.build import CONTEXTS_DIRECTORY, BuildSpec
+from orca.model.images.build_request import ImageBuild
+from orca.model.volumes.storage import COPIES
 from orca.specs.local_files import read_bounded
 from orca.specs.text_decoding import SPEC_BYTES_MAX
 from orca.text import decode_text

@@ -9,10 +9,10 @@ import msgspec
 
 from orca.errors import InvalidRequestError
 from orca.image_build_fingerprint import DOCKERFILE_BYTES_MAX, images_used
-from orca.model.build import BuildSpec
-from orca.model.core_api_view import ImageBuild
 from orca.model.ids import display_name, split_service_id
-from orca.model.image_reference import parse_reference
+from orca.model.images.build import BuildSpec
+from orca.model.images.build_request import ImageBuild
+from orca.model.images.references import parse_reference
 
 
 def request_of(build: BuildSpec) -> ImageBuild:

@@ -24,8 +24,8 @@ from orca.commands.build_context import ContextEntry, context_entries
 from orca.commands.build_requests import request_of
 from orca.errors import InvalidRequestError, NotFoundError
 from orca.image_build_fingerprint import read_source
-from orca.model.build import STAMP_BYTES, BuildSpec, ContextListing
-from orca.model.core_api_view import ImageBuild
+from orca.model.images.build import STAMP_BYTES, BuildSpec, ContextListing
+from orca.model.images.build_request import ImageBuild
 
 KEPT_FROM_ENTRIES: Final = 500
 KEPT_FROM_BYTES: Final = 8 * 2**20

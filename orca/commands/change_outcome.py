@@ -6,9 +6,9 @@ from orca.client import NodeClient
 from orca.commands.progress import Accepted, Report
 from orca.commands.rollout_tracker import Goal
 from orca.commands.rollout_waiter import WaitOutcome, wait_for
-from orca.model.core_api_view import ServiceChange
-from orca.model.failover_view import FailoverView
-from orca.model.preview import CopyView
+from orca.model.deploys.requests import ServiceChange
+from orca.model.failover.views import FailoverView
+from orca.model.previews import CopyView
 from orca.model.updates.progress import UpdateView
 
 

@@ -23,11 +23,11 @@ from orca.errors import (
     OrcaError,
     ProposalLostError,
 )
-from orca.model.compose_project_view import Adoption, AdoptRequest, ComposeProjectReply
-from orca.model.core_api_view import DeployRequest
+from orca.model.deploys.requests import DeployRequest
 from orca.model.ids import ServiceId, dns_label
-from orca.model.spec import MountKind, ServiceSpec
-from orca.model.storage import image_volume_name, is_scratch_path, written_volumes
+from orca.model.projects.compose_adoption import Adoption, AdoptRequest, ComposeProjectReply
+from orca.model.spec.service import MountKind, ServiceSpec
+from orca.model.volumes.storage import image_volume_name, is_scratch_path, written_volumes
 from orca.specs.compose_project_name import ProjectNames
 
 Deploy = Callable[[NodeClient, DeployInput, Report, DeployOptions], Awaitable[ChangeOutcome]]

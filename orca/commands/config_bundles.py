@@ -9,19 +9,19 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from orca import safe_paths
 from orca.commands.deploy import DeployInput
 from orca.errors import InvalidRequestError
-from orca.model.config_bundle import BUNDLE_BYTES_MAX, BUNDLE_ENTRIES_MAX, BundleEntry, EntryKind, encode_bundle
+from orca.git.tracked_files import TrackedFiles
+from orca.host import safe_paths
 from orca.model.ids import BlobDigest, ServiceId
-from orca.model.mount_options import MountOptions
-from orca.model.spec import MountSpec, RuntimeKind, ServiceSpec
-from orca.model.storage import volumes_of
+from orca.model.spec.config_bundle import BUNDLE_BYTES_MAX, BUNDLE_ENTRIES_MAX, BundleEntry, EntryKind, encode_bundle
+from orca.model.spec.mount_options import MountOptions
+from orca.model.spec.service import MountSpec, RuntimeKind, ServiceSpec
 from orca.model.units import format_bytes
+from orca.model.volumes.storage import volumes_of
 from orca.specs.budget import Budget
 from orca.specs.local_files import check_inside
 from orca.specs.relative_binds import RelativeBind
-from orca.tracked_files import TrackedFiles
 
 _ENTRY_STEPS: Final = 5
 

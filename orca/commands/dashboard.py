@@ -13,9 +13,9 @@ from orca.client.node_discovery import NodeAddress, parse_address
 from orca.client.responses import reason_of, unreachable
 from orca.client.tls import HANDSHAKE_S, tls_connector
 from orca.errors import AddressInUseError, NotAvailableError
-from orca.host_trust import client_context
+from orca.host.host_trust import client_context
 from orca.http import Connect
-from orca.model.session_view import RELAY_ALPN, RELAY_HEADER
+from orca.model.access.sessions import RELAY_ALPN, RELAY_HEADER
 
 
 class Dashboard(NamedTuple):

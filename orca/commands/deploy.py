@@ -22,17 +22,17 @@ from orca.commands.spooled_blob import SpooledBlob
 from orca.commands.undone_release import Confirm, deploy_risks
 from orca.commands.update_waiter import wait_for_update
 from orca.errors import ConsentRequiredError, InvalidRequestError, InvalidSpecError, OrcaError, Problem
-from orca.model.build import BuildSpec
-from orca.model.core_api_view import ChangeReply, DeployRequest
-from orca.model.harm import Harm
+from orca.model.deploys.harm import Harm
+from orca.model.deploys.requests import ChangeReply, DeployRequest
 from orca.model.ids import BlobDigest, ProjectName, SecretId, ServiceId
-from orca.model.image_pin import UNBUILT
-from orca.model.image_reference import parse_reference
-from orca.model.preview import CopyRequest
-from orca.model.registry_credentials import RegistryCredentials
+from orca.model.images.build import BuildSpec
+from orca.model.images.pins import UNBUILT
+from orca.model.images.references import parse_reference
+from orca.model.images.registry_credentials import RegistryCredentials
+from orca.model.previews import CopyRequest
 from orca.model.sources.directories import Seed
 from orca.model.sources.variables import ProjectVariables
-from orca.model.spec import MountSpec, ServiceSpec
+from orca.model.spec.service import MountSpec, ServiceSpec
 from orca.model.updates.progress import RehearsalRequest
 
 BUILD_LINES_KEPT: Final = 15

@@ -7,8 +7,8 @@ from orca.client.docker_credentials import docker_credentials
 from orca.commands.build_requests import bases_of
 from orca.commands.deploy import DeployInput
 from orca.errors import NotAvailableError
-from orca.model.image_reference import parse_reference
-from orca.model.spec import ContainerImage, PullPolicy
+from orca.model.images.references import parse_reference
+from orca.model.spec.service import ContainerImage, PullPolicy
 
 
 async def with_docker_logins(given: DeployInput) -> DeployInput:

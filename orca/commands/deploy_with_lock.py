@@ -10,7 +10,7 @@ from orca.commands.change_outcome import ChangeOutcome
 from orca.commands.deploy import DeployInput, DeployOptions, deploy_services
 from orca.commands.progress import Report
 from orca.errors import InvalidRequestError, OrcaError
-from orca.model.lock_view import LockRequest
+from orca.model.deploys.locks import LockRequest
 
 TTL_S: Final = 3600.0
 """Lock expiry, in case the deploying process dies."""

@@ -14,11 +14,11 @@ from orca.commands import local_files
 from orca.commands.local_files import LocalFile, Parts
 from orca.commands.spooled_blob import SpooledBlob
 from orca.errors import InvalidRequestError, PayloadTooLargeError
+from orca.git.tracked_files import TrackedFiles
 from orca.model.ids import BlobDigest
 from orca.model.sources.directories import NO_FILES, Checkout, ProjectDirectory, Seed
 from orca.model.sources.sent_files import Manifest, decode_manifest, encode_manifest
 from orca.model.units import format_bytes
-from orca.tracked_files import TrackedFiles
 
 _NAMES_SHOWN: Final = 5
 _MOVE_AWAY: Final = "move them away for this deploy"

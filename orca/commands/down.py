@@ -14,11 +14,11 @@ from orca.commands.project_volumes import DELETION_S_MAX, VolumeFailure, delete_
 from orca.commands.remove import remove_atomically, wait_for_removal
 from orca.commands.volumes import POLL_S
 from orca.errors import ConflictError, NotFoundError, OrcaError
-from orca.model.core_api_view import ServiceView
+from orca.model.deploys.removal import RemovalRequest
 from orca.model.ids import ProjectName, SecretId, dns_label
-from orca.model.removal import RemovalRequest
+from orca.model.services.views import ServiceView
 from orca.model.units import WallMs
-from orca.model.volume_view import VolumeView
+from orca.model.volumes.views import VolumeView
 
 
 class Remains(msgspec.Struct, frozen=True, kw_only=True):

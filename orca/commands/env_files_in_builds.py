@@ -17,11 +17,11 @@ from msgspec.structs import replace
 from orca.commands.build_context import context_paths, ignore_file
 from orca.commands.build_requests import dockerfile_text
 from orca.errors import InvalidRequestError
-from orca.model.build import BuildSpec
+from orca.git.tracked_files import TrackedFiles
 from orca.model.ids import display_name
+from orca.model.images.build import BuildSpec
 from orca.specs.local_files import read_bounded
 from orca.specs.text_decoding import SPEC_BYTES_MAX
-from orca.tracked_files import TrackedFiles
 
 _MANIFESTS: Final = (
     *("package.json", "composer.json", "Gemfile", "go.mod", "Cargo.toml", "mix.exs", "pom.xml"),

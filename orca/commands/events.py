@@ -8,9 +8,10 @@ import msgspec
 
 from orca.client import NodeClient
 from orca.commands.name_resolution import OneReplica, is_listing_word, resolve_target
-from orca.model.core_api_view import EventsReply, NodeSilence
-from orca.model.event import NodeEvent
+from orca.model.events import NodeEvent
 from orca.model.ids import AllocationId, ServiceId
+from orca.model.monitoring.views import EventsReply
+from orca.model.observation import NodeSilence
 from orca.model.units import WallMs
 
 PAGE_EVENTS: Final = 1000

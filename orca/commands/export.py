@@ -10,9 +10,9 @@ from orca.client import NodeClient
 from orca.client.backups import write_atomically
 from orca.commands.name_resolution import select_services
 from orca.errors import ConflictError, InvalidRequestError, NotFoundError
-from orca.model.job_derivation import is_run
 from orca.model.sources.sent_files import with_files_labels
-from orca.model.spec import ServiceSpec, blobs_of
+from orca.model.spec.job_derivation import is_run
+from orca.model.spec.service import ServiceSpec, blobs_of
 from orca.specs.service_file_export import export_specs
 from orca.specs.stored_content import blob_path
 

@@ -2,7 +2,7 @@
 
 from orca.client.reads import NodeReads
 from orca.commands.name_resolution import resolve_service
-from orca.model.core_api_view import HistoryReply
+from orca.model.deploys.requests import HistoryReply
 
 
 async def service_history(client: NodeReads, name: str) -> HistoryReply:

@@ -9,8 +9,8 @@ from contextlib import suppress
 from typing import Final
 
 from orca.client.ssh import SshDestination, ssh_argv
-from orca.model.doctor import Finding, NodeReport
-from orca.model.event import Severity
+from orca.model.events import Severity
+from orca.model.monitoring.doctor import Finding, NodeReport
 
 CONNECT_S: Final = 4.0
 _PARALLEL_MAX: Final = 32

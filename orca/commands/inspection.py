@@ -7,7 +7,7 @@ import msgspec
 from orca.client.reads import NodeReads
 from orca.commands.name_resolution import OneReplica, WholeService, resolve_service, resolve_target, slot_name
 from orca.errors import ForbiddenError, NotFoundError
-from orca.model.core_api_view import NodeView, StatusReply
+from orca.model.services.views import NodeView, StatusReply
 
 type Resource = WholeService | OneReplica | NodeView
 

@@ -11,12 +11,12 @@ from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import IO, Final, NamedTuple
 
-from orca import safe_paths
 from orca.errors import ConflictError, PayloadTooLargeError
+from orca.host import safe_paths
 from orca.model.sources.directories import GIT_PLACEHOLDERS, Permissions
 from orca.model.sources.sent_files import FILES_MAX, MANIFEST_MEMBER, Manifest, SentFile, encode_manifest
-from orca.model.storage import COPIES
 from orca.model.units import format_bytes
+from orca.model.volumes.storage import COPIES
 
 ARCHIVE_BYTES_MAX: Final = 250 * 2**20
 """An archive is one blob, and so this is a little less than a node accepts."""

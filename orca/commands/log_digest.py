@@ -11,9 +11,9 @@ from typing import Final
 
 import msgspec
 
-from orca.model.core_api_view import LogRecord
-from orca.model.event import Severity
+from orca.model.events import Severity
 from orca.model.ids import AllocationId, display_name
+from orca.model.monitoring.views import LogRecord
 from orca.model.units import WallMs
 
 KINDS_MAX: Final = 2_000

@@ -16,9 +16,10 @@ from orca.commands.name_resolution import (
 )
 from orca.commands.project_logs import follow_project, read_merged
 from orca.errors import AmbiguousNameError, NotFoundError
-from orca.model.allocation import DesiredStatus, Phase
-from orca.model.core_api_view import LogRecord, ServiceView
 from orca.model.ids import AllocationId, ServiceId
+from orca.model.monitoring.views import LogRecord
+from orca.model.replicas.allocation import DesiredStatus, Phase
+from orca.model.services.views import ServiceView
 from orca.model.units import WallMs
 
 

@@ -7,9 +7,9 @@ import msgspec
 
 from orca.commands.ambiguous_names import narrow
 from orca.errors import AmbiguousNameError, InvalidRequestError, NotFoundError
-from orca.model.allocation import TERMINAL_PHASES, DesiredStatus
-from orca.model.core_api_view import AllocationView, ServiceView
 from orca.model.ids import DEFAULT_PROJECT, ProjectName, display_name
+from orca.model.replicas.allocation import TERMINAL_PHASES, DesiredStatus
+from orca.model.services.views import AllocationView, ServiceView
 
 _SLOT = re.compile(r"(?P<service>.+)\.(?P<slot>\d{1,6})")
 _ID_PART = re.compile(r"[a-z2-7]{2,12}")

@@ -9,8 +9,8 @@ from typing import Final
 
 from orca.commands.build_context import context_paths, local_paths
 from orca.errors import InvalidRequestError
-from orca.git_checkout import MissingContent
-from orca.model.build import BuildSpec
+from orca.git.git_checkout import MissingContent
+from orca.model.images.build import BuildSpec
 
 _NAMES_SHOWN: Final = 5
 

@@ -12,11 +12,11 @@ from orca.commands.deploy import DeployInput, DeployOptions, deploy_request
 from orca.commands.progress import Report, SpecWarning
 from orca.errors import InvalidRequestError
 from orca.image_build_fingerprint import chained_digest
-from orca.model.core_api_view import ChangeAction
-from orca.model.image_reference import ImageReference, parse_reference
-from orca.model.plan_view import FailoverPlan, PlanReply
-from orca.model.preview import CopyRequest
-from orca.model.volume_view import VolumeView
+from orca.model.deploys.plans import FailoverPlan, PlanReply
+from orca.model.deploys.requests import ChangeAction
+from orca.model.images.references import ImageReference, parse_reference
+from orca.model.previews import CopyRequest
+from orca.model.volumes.views import VolumeView
 
 
 async def plan_services(

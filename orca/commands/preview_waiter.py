@@ -5,14 +5,14 @@ from collections.abc import Sequence
 import trio
 from msgspec.structs import replace
 
-from orca.backup_times import format_time
 from orca.client import NodeClient
 from orca.client.restores import RestoreClient
 from orca.commands.progress import Notice, Report
 from orca.commands.restore_waiter import wait_for_restore
 from orca.errors import DeployFailedError, NotAvailableError
-from orca.model.preview import CopyView
-from orca.model.restore import RestorePhase
+from orca.messages.times import format_time
+from orca.model.previews import CopyView
+from orca.model.restores.views import RestorePhase
 
 
 async def wait_for_previews(

@@ -5,7 +5,7 @@ from collections.abc import Callable
 import msgspec
 
 from orca.commands.rollout_tracker import RolloutStep
-from orca.model.core_api_view import ServiceChange
+from orca.model.deploys.requests import ServiceChange
 
 
 class BlobUploaded(msgspec.Struct, frozen=True, kw_only=True):

@@ -14,7 +14,8 @@ from orca.client import NodeClient
 from orca.commands.deploy import DeployInput
 from orca.commands.directory_contents import Contents, LocalDirectory
 from orca.errors import ForbiddenError
-from orca.model.harm import Harm, HarmKind
+from orca.git.tracked_files import TrackedFiles
+from orca.model.deploys.harm import Harm, HarmKind
 from orca.model.ids import ProjectName, ServiceId, split_service_id
 from orca.model.sources.directories import (
     DirectoriesReply,
@@ -24,9 +25,8 @@ from orca.model.sources.directories import (
     RelativeDirectory,
 )
 from orca.model.sources.sent_files import FilesLabel, files_labels, with_files_labels
-from orca.model.spec import MountSpec
+from orca.model.spec.service import MountSpec
 from orca.specs.relative_binds import RelativeBind
-from orca.tracked_files import TrackedFiles
 
 
 @dataclass(frozen=True)

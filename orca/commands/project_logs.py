@@ -9,8 +9,8 @@ import trio
 
 from orca.client import NodeClient
 from orca.errors import NotFoundError
-from orca.model.core_api_view import LogRecord
 from orca.model.ids import ProjectName, ServiceId
+from orca.model.monitoring.views import LogRecord
 
 type _OpenLogs = Callable[..., AbstractAsyncContextManager[AsyncIterator[LogRecord]]]
 _POLL_S: Final = 1.0

@@ -11,7 +11,7 @@ from orca.commands.progress import Report, SpecWarning
 from orca.commands.volumes import POLL_S, is_cleaned_up, wait_for_volume
 from orca.errors import ConflictError, OrcaError
 from orca.model.ids import ProjectName, split_service_id
-from orca.model.volume_view import VolumeRequest, VolumeView
+from orca.model.volumes.views import VolumeRequest, VolumeView
 
 DELETION_S_MAX: Final = 60.0
 _RELEASE_S_MAX: Final = 10.0

@@ -7,7 +7,7 @@ from orca.commands.change_outcome import ChangeOutcome, finish
 from orca.commands.name_resolution import resolve_service
 from orca.commands.progress import Report
 from orca.commands.rollout_tracker import goals_of
-from orca.model.core_api_view import ChangeReply
+from orca.model.deploys.requests import ChangeReply
 from orca.model.ids import ServiceId
 
 

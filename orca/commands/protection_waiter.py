@@ -9,7 +9,7 @@ from orca.client.reads import NodeReads
 from orca.commands.progress import Notice, Report, SpecWarning
 from orca.commands.switch_project import starting_services
 from orca.errors import OrcaError
-from orca.model.failover_view import FailoverState, FailoverView
+from orca.model.failover.views import FailoverState, FailoverView
 from orca.model.ids import ProjectName
 
 PROTECTION_S: Final = 45.0

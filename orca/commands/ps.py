@@ -6,11 +6,12 @@ import msgspec
 
 from orca.client.reads import NodeReads
 from orca.commands.name_resolution import expand_projects, resolve_services
-from orca.model.allocation import TERMINAL_PHASES, DesiredStatus
-from orca.model.core_api_view import AllocationView, Observation, ServiceView
-from orca.model.failover_view import FailoverView
+from orca.model.failover.views import FailoverView
 from orca.model.ids import ServiceId
+from orca.model.observation import Observation
 from orca.model.postgres import PostgresView
+from orca.model.replicas.allocation import TERMINAL_PHASES, DesiredStatus
+from orca.model.services.views import AllocationView, ServiceView
 
 
 class Degraded(msgspec.Struct, frozen=True, kw_only=True):

@@ -7,9 +7,9 @@ import trio
 
 from orca.client.public_address import PublicAddressCalls
 from orca.errors import ConflictError, NotAvailableError
-from orca.model.domains import pattern_of
-from orca.model.ingress_facts import host_address
-from orca.model.public_address import PublicAddressReply
+from orca.model.ingress.domains import pattern_of
+from orca.model.ingress.public_address import PublicAddressReply
+from orca.model.nodes.ingress_facts import host_address
 
 _WAIT_S: Final = 60.0
 _FLOATING_PROBLEM_S: Final = 15.0

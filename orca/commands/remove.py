@@ -10,10 +10,11 @@ from orca.commands.change_outcome import ChangeOutcome, finish
 from orca.commands.name_resolution import resolve_services, slot_name
 from orca.commands.progress import Report, SpecWarning
 from orca.commands.rollout_tracker import Goal, GoalKind
-from orca.model.allocation import TERMINAL_PHASES, DesiredStatus
-from orca.model.core_api_view import AllocationView, ChangeReply, ServiceChange
+from orca.model.deploys.removal import RemovalRequest
+from orca.model.deploys.requests import ChangeReply, ServiceChange
 from orca.model.ids import ServiceId
-from orca.model.removal import RemovalRequest
+from orca.model.replicas.allocation import TERMINAL_PHASES, DesiredStatus
+from orca.model.services.views import AllocationView
 
 REPLICAS_STOP_S_MAX: Final = 60.0
 _POLL_S: Final = 0.2

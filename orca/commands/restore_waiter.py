@@ -11,7 +11,7 @@ from orca.commands.rollout_tracker import Goal, GoalKind
 from orca.commands.rollout_waiter import WaitOutcome, wait_for
 from orca.errors import ConflictError, NodeUnreachableError, NotAvailableError
 from orca.model.ids import ProjectName
-from orca.model.restore import RestorePhase, RestoreStatus
+from orca.model.restores.views import RestorePhase, RestoreStatus
 
 POLL_S: Final = 0.1
 SLOW_POLL_S: Final = 1.0

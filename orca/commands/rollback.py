@@ -8,9 +8,9 @@ from orca.commands.name_resolution import named_project, resolve_service
 from orca.commands.progress import Report, SpecWarning
 from orca.commands.rollout_tracker import goals_of
 from orca.errors import InvalidRequestError
-from orca.model.core_api_view import ServiceView
 from orca.model.ids import ProjectName, SpecRevision
-from orca.model.project_view import ActionPlan
+from orca.model.projects.views import ActionPlan
+from orca.model.services.views import ServiceView
 
 
 async def rollback_service(

@@ -15,9 +15,10 @@ from typing import Final
 
 import msgspec
 
-from orca.model.allocation import TERMINAL_PHASES, DesiredStatus, Phase, PrepareProgress
-from orca.model.core_api_view import AllocationView, ChangeAction, RolloutState, ServiceChange, ServiceView
+from orca.model.deploys.requests import ChangeAction, ServiceChange
 from orca.model.ids import AllocationId, ServiceId, SpecRevision
+from orca.model.replicas.allocation import TERMINAL_PHASES, DesiredStatus, Phase, PrepareProgress
+from orca.model.services.views import AllocationView, RolloutState, ServiceView
 
 RECOVERY_S: Final = 5.0
 """Time that a service must stay up, after crashing in a completed rollout, to count as healthy."""

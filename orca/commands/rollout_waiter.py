@@ -7,16 +7,17 @@ from typing import Final
 import msgspec
 import trio
 
-from orca.backoff import Backoff
 from orca.client import NodeClient
 from orca.commands.name_resolution import slot_name
 from orca.commands.progress import Reconnecting, Report, Waiting
 from orca.commands.rollout_tracker import Goal, GoalKind, Rollout, ServiceFailure, Verdict, is_short_of_ready
 from orca.errors import DeployFailedError, NodeUnreachableError, NotAvailableError, OrcaError, Problem
-from orca.model.alert import DiagnosisReply
-from orca.model.core_api_view import NodeSilence, ServiceView
+from orca.model.alerts.views import DiagnosisReply
 from orca.model.ids import AllocationId, ServiceId, display_name
+from orca.model.observation import NodeSilence
+from orca.model.services.views import ServiceView
 from orca.model.units import format_duration
+from orca.timing.backoff import Backoff
 
 LOG_LINES_SHOWN: Final = 10
 REPLICAS_EXPLAINED_MAX: Final = 3

@@ -8,7 +8,7 @@ from orca.client import NodeClient
 from orca.client.reads import NodeReads
 from orca.commands.change_outcome import ChangeOutcome
 from orca.commands.name_resolution import is_listing_word, resolve_services
-from orca.model.route_view import RoutesReply
+from orca.model.ingress.routes import RoutesReply
 
 
 async def list_routes(client: NodeReads, names: Sequence[str] = ()) -> RoutesReply:

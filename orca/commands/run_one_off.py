@@ -22,17 +22,12 @@ from orca.errors import (
     NotFoundError,
     OrcaError,
 )
-from orca.model.core_api_view import DeployRequest, ServiceView
+from orca.model.deploys.requests import DeployRequest
 from orca.model.ids import DEFAULT_PROJECT, ProjectName, ServiceId, ServiceName
-from orca.model.job_derivation import ONE_OFF, one_off_of, with_command
-from orca.model.run_names import runs_to_prune
-from orca.model.spec import (
-    ContainerImage,
-    Resources,
-    ServiceSpec,
-    WasmModule,
-    WasmWorld,
-)
+from orca.model.services.run_names import runs_to_prune
+from orca.model.services.views import ServiceView
+from orca.model.spec.job_derivation import ONE_OFF, one_off_of, with_command
+from orca.model.spec.service import ContainerImage, Resources, ServiceSpec, WasmModule, WasmWorld
 
 
 class RunOptions(msgspec.Struct, frozen=True, kw_only=True):

@@ -8,7 +8,7 @@ from orca.commands.name_resolution import parse_scale, resolve_service
 from orca.commands.progress import Report, SpecWarning
 from orca.commands.rollout_tracker import goals_of
 from orca.errors import InvalidRequestError
-from orca.model.core_api_view import ServiceChange
+from orca.model.deploys.requests import ServiceChange
 from orca.model.ids import ServiceId
 
 

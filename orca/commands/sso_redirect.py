@@ -8,7 +8,7 @@ import trio
 
 from orca.errors import UnauthorizedError
 from orca.http import Request, Response, serve_http
-from orca.model.sso import CLI_PORT
+from orca.model.access.sso import CLI_PORT
 
 PATIENCE_S: Final = 600
 _SCOPE_HINT: Final = "an admin can allow each `--scope` for this client there, or run `orca sso set --reset scope`"

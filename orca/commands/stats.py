@@ -7,8 +7,8 @@ from typing import Final
 from orca.client.reads import NodeReads, Query
 from orca.commands.name_resolution import OneReplica, resolve_target
 from orca.errors import InvalidRequestError
-from orca.model.core_api_view import StatsReply
-from orca.model.timeseries import SeriesReply
+from orca.model.monitoring.timeseries import SeriesReply
+from orca.model.monitoring.views import StatsReply
 
 POINTS: Final = 20
 """Number of points that fit in a sparkline."""

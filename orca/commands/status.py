@@ -1,7 +1,7 @@
 """`orca status`: cluster overview."""
 
 from orca.client.reads import NodeReads
-from orca.model.core_api_view import StatusReply
+from orca.model.services.views import StatusReply
 
 
 async def cluster_status(client: NodeReads) -> StatusReply:

@@ -7,7 +7,7 @@ from orca.commands.change_outcome import ChangeOutcome, finish
 from orca.commands.name_resolution import resolve_services
 from orca.commands.progress import Report
 from orca.commands.rollout_tracker import Goal, GoalKind
-from orca.model.core_api_view import ServiceChange
+from orca.model.deploys.requests import ServiceChange
 
 
 async def stop_services(

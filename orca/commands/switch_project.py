@@ -10,10 +10,10 @@ from orca.client.reads import NodeReads
 from orca.commands.name_resolution import current_replicas, named_project, resolve_service
 from orca.commands.progress import Notice, Report, SpecWarning
 from orca.errors import AmbiguousNameError, ConflictError, NotAvailableError, NotFoundError, OrcaError
-from orca.model.core_api_view import ServicesReply, ServiceView
-from orca.model.failover_view import FAILOVER_SETTING, FailoverView
+from orca.model.failover.views import FAILOVER_SETTING, FailoverView
 from orca.model.ids import NodeId, display_name
 from orca.model.postgres import SwitchoverReply, SwitchoverRequest
+from orca.model.services.views import ServicesReply, ServiceView
 
 SWITCHOVER_S: Final = 240.0
 """Longer than the scheduler waits before it calls a switchover off."""

@@ -12,7 +12,7 @@ from orca.client import NodeClient
 from orca.client.restores import RestoreClient
 from orca.commands.name_resolution import named_project, resolve_service
 from orca.errors import OrcaError
-from orca.model.core_api_view import DeployRequest
+from orca.model.deploys.requests import DeployRequest
 
 type Confirm = Callable[[Sequence[str]], Awaitable[None]]
 """Shows the warnings, and raises unless the user wants to go on."""

@@ -9,7 +9,7 @@ import trio
 from orca.client.api import NodeClient
 from orca.commands.ambiguous_names import narrow
 from orca.errors import AmbiguousNameError, NodeUnreachableError, NotFoundError
-from orca.model.volume_view import MovePhase, VolumeMoveView, VolumesReply, VolumeView
+from orca.model.volumes.views import MovePhase, VolumeMoveView, VolumesReply, VolumeView
 
 POLL_S: Final = 0.2
 CLEANUP_S: Final = 5.0

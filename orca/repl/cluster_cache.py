@@ -8,7 +8,7 @@ from orca.client import NodeReads
 from orca.commands.name_resolution import current_replicas, slot_name
 from orca.errors import OrcaError
 from orca.model.ids import display_name
-from orca.model.quorum_view import QuorumRole
+from orca.model.nodes.quorum import QuorumRole
 
 
 class ClusterCache(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):

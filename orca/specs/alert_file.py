@@ -3,8 +3,8 @@
 from collections.abc import Callable
 from typing import Final
 
-from orca.model.custom_alert_rule import METRICS, RULES_MAX, OwnRule, Unit, fault_of, metric_fault
-from orca.model.event import Severity
+from orca.model.alerts.custom_rules import METRICS, RULES_MAX, OwnRule, Unit, fault_of, metric_fault
+from orca.model.events import Severity
 from orca.model.ids import DEFAULT_PROJECT, ProjectName, ServiceId
 from orca.specs.error_collector import Findings, shown, to_error
 from orca.specs.toml_parser import parse_toml

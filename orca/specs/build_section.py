@@ -7,7 +7,8 @@ from typing import Final
 
 import msgspec
 
-from orca.model.build import (
+from orca.model.ids import ProjectName, ServiceName, service_id
+from orca.model.images.build import (
     ENTITLEMENTS,
     IMAGE_SCHEME,
     NAME_PATTERN,
@@ -17,7 +18,6 @@ from orca.model.build import (
     BuildOptions,
     BuildSpec,
 )
-from orca.model.ids import ProjectName, ServiceName, service_id
 from orca.specs.error_collector import shown
 from orca.specs.field_short_syntax import read_hosts, resolve_path
 from orca.specs.reader_types import Context

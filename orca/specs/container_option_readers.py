@@ -3,7 +3,7 @@
 import re
 from typing import Final
 
-from orca.model.container_options import BlockIo, Hook
+from orca.model.spec.container_options import BlockIo, Hook
 from orca.model.units import Bytes
 from orca.specs.field_short_syntax import read_argv, read_hosts
 from orca.specs.typed_cursor import Item, Section

@@ -7,9 +7,9 @@ from typing import Any, Final
 
 import msgspec
 
-from orca.model.connectivity import SERVICE_PREFIX, options_of
-from orca.model.container_options import NO_OPTIONS, BlockIo, ContainerOptions, DeviceRequest, Hook
-from orca.model.spec import ContainerImage, ServiceSpec, Ulimit
+from orca.model.spec.connectivity import SERVICE_PREFIX, options_of
+from orca.model.spec.container_options import NO_OPTIONS, BlockIo, ContainerOptions, DeviceRequest, Hook
+from orca.model.spec.service import ContainerImage, ServiceSpec, Ulimit
 from orca.model.units import BYTES_MAX
 from orca.specs import container_option_readers as readers
 from orca.specs.container_option_readers import read_names, read_settings, read_text

@@ -19,7 +19,7 @@ from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 import msgspec
 
 from orca.model.ids import ServiceId, ServiceName, split_service_id
-from orca.model.spec import MissedRun, OverlapPolicy, ScheduleSpec, ServiceSpec
+from orca.model.spec.service import MissedRun, OverlapPolicy, ScheduleSpec, ServiceSpec
 from orca.model.units import WallMs
 from orca.specs.error_collector import Fault
 from orca.specs.event_trigger import EVENT, find_event_faults

@@ -5,7 +5,7 @@ from fnmatch import fnmatchcase
 from functools import lru_cache
 from typing import Final
 
-from orca.model.event import EventKind
+from orca.model.events import EventKind
 from orca.specs.error_collector import Fault, shown
 from orca.specs.typed_cursor import suggestion
 

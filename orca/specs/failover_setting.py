@@ -5,9 +5,9 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from orca.model.failover import FailoverSpec, HistorySpec
+from orca.model.failover.settings import FailoverSpec, HistorySpec
 from orca.model.postgres import Priority
-from orca.model.spec import ServiceSpec
+from orca.model.spec.service import ServiceSpec
 from orca.specs.error_collector import Fault
 from orca.specs.postgres_setting import read_priority
 from orca.specs.reader_types import note_origins

@@ -8,8 +8,8 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from orca.model.mount_options import MountOptions
-from orca.model.spec import MountKind, MountSpec
+from orca.model.spec.mount_options import MountOptions
+from orca.model.spec.service import MountKind, MountSpec
 from orca.specs.error_collector import shown
 from orca.specs.mount_options import PROPAGATIONS
 from orca.specs.typed_cursor import Item

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from orca.errors import InvalidRequestError, NotFoundError
 from orca.model.ids import ProjectName, split_service_id
 from orca.model.sources.variables import Choices, ProjectVariables, VariablesReply
-from orca.model.spec import ServiceSpec
+from orca.model.spec.service import ServiceSpec
 from orca.specs.budget import FILE_STEPS, Budget
 from orca.specs.compose_project_name import NameSources, ProjectNames, former_name, project_of
 from orca.specs.error_collector import Findings

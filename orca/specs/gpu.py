@@ -1,7 +1,7 @@
 """GPU requests: `gpu = 1` in a service file, `devices` and `gpus` in a Compose file."""
 
-from orca.model.container_options import DeviceRequest
-from orca.model.gpu import GpuRequest
+from orca.model.spec.container_options import DeviceRequest
+from orca.model.spec.gpu import GpuRequest
 from orca.specs.container_option_readers import read_names, read_settings
 from orca.specs.typed_cursor import Item, Section
 

@@ -3,10 +3,10 @@
 from collections.abc import Iterator
 from typing import Final
 
+from orca.model.failover.unheld_calls import ALL_CALLS, parse_callee
 from orca.model.ids import ServiceName
-from orca.model.ingress import Balance, CopyProtocol, HttpsMode, IngressSpec, RelayedPort, TlsSpec
-from orca.model.spec import ServiceSpec
-from orca.model.unheld_calls import ALL_CALLS, parse_callee
+from orca.model.spec.ingress import Balance, CopyProtocol, HttpsMode, IngressSpec, RelayedPort, TlsSpec
+from orca.model.spec.service import ServiceSpec
 from orca.specs.error_collector import Fault, shown
 from orca.specs.ports import read_port_range
 from orca.specs.reader_types import Context

@@ -6,8 +6,8 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from orca.model.mount_options import MountOptions
-from orca.model.spec import MountKind, MountSpec, ServiceSpec, WasmModule
+from orca.model.spec.mount_options import MountOptions
+from orca.model.spec.service import MountKind, MountSpec, ServiceSpec, WasmModule
 from orca.specs.error_collector import Fault, shown
 from orca.specs.typed_cursor import Item, Section
 

@@ -7,7 +7,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from orca.model.connectivity import (
+from orca.model.spec.connectivity import (
     SERVICE_PREFIX,
     definition_of,
     following,
@@ -17,9 +17,9 @@ from orca.model.connectivity import (
     options_of,
     with_network,
 )
-from orca.model.network_options import BRIDGE_NAME, AddressPool, NetworkAttachment, NetworkDefinition
-from orca.model.rollout_settings import DeployStrategy
-from orca.model.spec import ContainerImage, ExecCheck, ServiceSpec
+from orca.model.spec.network_options import BRIDGE_NAME, AddressPool, NetworkAttachment, NetworkDefinition
+from orca.model.spec.rollout import DeployStrategy
+from orca.model.spec.service import ContainerImage, ExecCheck, ServiceSpec
 from orca.specs.container_option_readers import read_names, read_settings, read_text
 from orca.specs.error_collector import Fault, shown
 from orca.specs.reader_types import note_origins

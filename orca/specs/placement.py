@@ -4,10 +4,10 @@ import re
 from collections.abc import Iterator
 from typing import Final
 
-from orca.model.architectures import ARCHITECTURES
 from orca.model.ids import ServiceName
-from orca.model.placement_constraint import ALLOWED, parse_constraint
-from orca.model.spec import (
+from orca.model.nodes.architectures import ARCHITECTURES
+from orca.model.nodes.placement_constraint import ALLOWED, parse_constraint
+from orca.model.spec.service import (
     DisconnectSpec,
     PlacementSpec,
     PlacementStrategy,

@@ -3,7 +3,7 @@
 import re
 from typing import Final
 
-from orca.model.spec import PortSpec, Protocol
+from orca.model.spec.service import PortSpec, Protocol
 from orca.specs.error_collector import shown
 from orca.specs.typed_cursor import Item
 

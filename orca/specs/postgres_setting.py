@@ -4,11 +4,11 @@ import re
 from collections.abc import Iterator
 from typing import Final
 
-from orca.model.connectivity import holds_host_resource, network_of
 from orca.model.postgres import PostgresSpec, Priority
-from orca.model.rollout_settings import DeployStrategy
-from orca.model.spec import ContainerImage, ServiceSpec
-from orca.model.storage import VolumeKind, pinned_volumes
+from orca.model.spec.connectivity import holds_host_resource, network_of
+from orca.model.spec.rollout import DeployStrategy
+from orca.model.spec.service import ContainerImage, ServiceSpec
+from orca.model.volumes.storage import VolumeKind, pinned_volumes
 from orca.specs.error_collector import Fault
 from orca.specs.typed_cursor import Item, Section
 from orca.specs.value_checks import between

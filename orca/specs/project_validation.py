@@ -11,7 +11,7 @@ import msgspec
 
 from orca.errors import Problem
 from orca.model.ids import ServiceId, display_name, service_id
-from orca.model.spec import DependencyCondition, PortSpec, ServiceSpec
+from orca.model.spec.service import DependencyCondition, PortSpec, ServiceSpec
 from orca.specs.error_collector import Fault, shown
 from orca.specs.network_options import find_definition_conflicts
 from orca.specs.service_validation import find_limit_faults

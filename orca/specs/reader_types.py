@@ -7,10 +7,10 @@ from typing import Final
 import msgspec
 
 from orca.errors import OrcaError, Problem
-from orca.model.build import BuildSpec
-from orca.model.failover import FailoverSpec
+from orca.model.failover.settings import FailoverSpec
 from orca.model.ids import BlobDigest, ProjectName, ServiceId
-from orca.model.spec import ServiceSpec
+from orca.model.images.build import BuildSpec
+from orca.model.spec.service import ServiceSpec
 from orca.model.updates.setting import UpdateSetting
 from orca.specs.budget import FILE_STEPS
 from orca.specs.compose_project_name import ProjectNames

@@ -8,7 +8,7 @@ from typing import Final
 import msgspec
 
 from orca.model.ids import ServiceId
-from orca.model.spec import MountKind, MountSpec
+from orca.model.spec.service import MountKind, MountSpec
 from orca.specs.reader_types import ReadService
 
 _CONFIG_NAME: Final = re.compile(

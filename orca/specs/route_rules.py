@@ -9,8 +9,8 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any, Final
 
 from orca.model.ids import ServiceName
-from orca.model.route_rules import AskSpec, RateSpec, RouteRules
-from orca.model.spec import ServiceSpec
+from orca.model.spec.route_rules import AskSpec, RateSpec, RouteRules
+from orca.model.spec.service import ServiceSpec
 from orca.model.units import parse_duration_s
 from orca.specs.error_collector import Fault, shown
 from orca.specs.reader_types import Context

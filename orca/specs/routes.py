@@ -5,8 +5,8 @@ from collections.abc import Iterator
 from typing import Final
 
 from orca.model.ids import ServiceName
-from orca.model.route_rules import RedirectSpec, RouteRules
-from orca.model.spec import RouteSpec
+from orca.model.spec.route_rules import RedirectSpec, RouteRules
+from orca.model.spec.service import RouteSpec
 from orca.specs.cron_schedule import CRON
 from orca.specs.error_collector import Fault, shown
 from orca.specs.event_trigger import EVENT

@@ -4,8 +4,8 @@ import re
 from collections.abc import Iterator
 from typing import Final
 
-from orca.model.scaling import IDLE_S, ScaleSpec
-from orca.model.spec import ServiceSpec
+from orca.model.spec.scaling import IDLE_S, ScaleSpec
+from orca.model.spec.service import ServiceSpec
 from orca.specs.error_collector import Fault, shown
 from orca.specs.typed_cursor import Item, Section
 

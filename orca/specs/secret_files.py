@@ -1,6 +1,6 @@
 """Values that are either a secret reference or a file whose content is stored as a secret."""
 
-from orca.model.secrets import SECRET_NAME, referenced_secrets
+from orca.model.secrets.references import SECRET_NAME, referenced_secrets
 from orca.specs.error_collector import shown
 from orca.specs.reader_types import Context
 from orca.specs.typed_cursor import Item

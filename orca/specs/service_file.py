@@ -4,9 +4,9 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from orca.model.build import BuildSpec
 from orca.model.ids import DEFAULT_PROJECT, ProjectName, ServiceName, service_id
-from orca.model.spec import (
+from orca.model.images.build import BuildSpec
+from orca.model.spec.service import (
     ContainerImage,
     LogSpec,
     PortSpec,

@@ -11,20 +11,21 @@ from typing import Any, Final
 import msgspec
 
 from orca.model.compatibility.fields import fields_of
-from orca.model.connectivity import network_of
-from orca.model.container_options import BlockIo
-from orca.model.failover import FailoverSpec, HistorySpec
-from orca.model.gpu import GpuRequest
-from orca.model.healthcheck import Healthcheck
-from orca.model.image_pin import without_pin
-from orca.model.ingress import IngressSpec, RelayedPort, TlsSpec
-from orca.model.mount_options import MountOptions
-from orca.model.network_options import NetworkAttachment, NetworkDefinition
+from orca.model.failover.settings import FailoverSpec, HistorySpec
+from orca.model.failover.unheld_calls import ALL_CALLS
+from orca.model.images.pins import without_pin
 from orca.model.postgres import PostgresSpec
-from orca.model.rollout_settings import DeploySpec, JobSpec, UpdateOrder
-from orca.model.route_rules import NO_RULES, RedirectSpec, RouteRules
-from orca.model.scaling import ScaleSpec
-from orca.model.spec import (
+from orca.model.spec.connectivity import network_of
+from orca.model.spec.container_options import BlockIo
+from orca.model.spec.gpu import GpuRequest
+from orca.model.spec.healthcheck import Healthcheck
+from orca.model.spec.ingress import IngressSpec, RelayedPort, TlsSpec
+from orca.model.spec.mount_options import MountOptions
+from orca.model.spec.network_options import NetworkAttachment, NetworkDefinition
+from orca.model.spec.rollout import DeploySpec, JobSpec, UpdateOrder
+from orca.model.spec.route_rules import NO_RULES, RedirectSpec, RouteRules
+from orca.model.spec.scaling import ScaleSpec
+from orca.model.spec.service import (
     ContainerImage,
     DependencySpec,
     DisconnectSpec,
@@ -43,7 +44,6 @@ from orca.model.spec import (
     ServiceSpec,
     WasmModule,
 )
-from orca.model.unheld_calls import ALL_CALLS
 from orca.model.units import parse_duration_s
 from orca.model.updates.setting import UpdateSetting
 from orca.specs.container_options import given_options

@@ -7,11 +7,11 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from orca.model.healthcheck import Healthcheck
 from orca.model.ids import ServiceName
-from orca.model.mount_options import MountOptions
-from orca.model.rollout_settings import DeploySpec, DeployStrategy, JobSpec, UpdateOrder
-from orca.model.spec import (
+from orca.model.spec.healthcheck import Healthcheck
+from orca.model.spec.mount_options import MountOptions
+from orca.model.spec.rollout import DeploySpec, DeployStrategy, JobSpec, UpdateOrder
+from orca.model.spec.service import (
     DependencyCondition,
     DependencySpec,
     ExecCheck,

@@ -12,8 +12,8 @@ import msgspec
 
 from orca.errors import InvalidRequestError, InvalidSpecError
 from orca.model.ids import DEFAULT_PROJECT, ProjectName, SecretId
-from orca.model.secrets import referenced_secrets, secret_id, secrets_of
-from orca.model.spec import ServiceSpec
+from orca.model.secrets.references import referenced_secrets, secret_id, secrets_of
+from orca.model.spec.service import ServiceSpec
 from orca.specs.image_catalog import CATALOG, NAMES, KnownImage
 from orca.specs.sentence_parser import ParsedPrompt, RequestedService, parse_prompt
 from orca.specs.text_loader import load_text

@@ -8,11 +8,11 @@ from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
 from typing import Final
 
-from orca.model.allowed_hosts import FORMS, parse_rule
-from orca.model.ingress import why_not_public
-from orca.model.rollout_settings import DeployStrategy, UpdateOrder
-from orca.model.secrets import SECRET_NAME, referenced_secrets
-from orca.model.spec import (
+from orca.model.network.allowed_hosts import FORMS, parse_rule
+from orca.model.secrets.references import SECRET_NAME, referenced_secrets
+from orca.model.spec.ingress import why_not_public
+from orca.model.spec.rollout import DeployStrategy, UpdateOrder
+from orca.model.spec.service import (
     FILES_LABEL,
     FOUND_IN_PLACE,
     ContainerImage,

@@ -5,14 +5,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from orca.model.ids import BlobDigest
-from orca.model.spec import (
-    DEFAULT_PRIORITY,
-    DisconnectSpec,
-    PortSpec,
-    ServiceSpec,
-    WasmModule,
-    WasmWorld,
-)
+from orca.model.spec.service import DEFAULT_PRIORITY, DisconnectSpec, PortSpec, ServiceSpec, WasmModule, WasmWorld
 from orca.specs.cron_schedule import read_schedule_and_triggers
 from orca.specs.error_collector import shown
 from orca.specs.failover_setting import read_service_failover

@@ -3,8 +3,8 @@
 from collections.abc import Iterator
 from typing import Final
 
-from orca.model.rollout_settings import DeployStrategy, UpdateOrder
-from orca.model.spec import ServiceSpec, SingletonSpec
+from orca.model.spec.rollout import DeployStrategy, UpdateOrder
+from orca.model.spec.service import ServiceSpec, SingletonSpec
 from orca.specs.error_collector import Fault
 from orca.specs.typed_cursor import Item, Section
 

@@ -2,9 +2,9 @@
 
 from collections.abc import Iterator
 
-from orca.model.spec import RuntimeKind, ServiceSpec
-from orca.model.standby_setting import StandbySpec
-from orca.model.storage import written_volumes
+from orca.model.spec.file_standby import StandbySpec
+from orca.model.spec.service import RuntimeKind, ServiceSpec
+from orca.model.volumes.storage import written_volumes
 from orca.specs.error_collector import Fault
 from orca.specs.typed_cursor import Item, Section
 from orca.specs.value_checks import between, words

@@ -15,7 +15,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from orca.model.credential_rules import embedded_credentials, is_credential
+from orca.model.secrets.credential_rules import embedded_credentials, is_credential
 from orca.model.sources.variables import (
     DEFAULT_FILE,
     Choices,

@@ -7,12 +7,12 @@ from typing import Final
 import msgspec
 
 from orca.errors import Problem
-from orca.model.build import BuildSpec
-from orca.model.credential_rules import is_credential, is_external_credential
 from orca.model.ids import BlobDigest, ProjectName, SecretId, ServiceId, ServiceName, dns_label, service_id
-from orca.model.secrets import secret_id
-from orca.model.spec import ServiceSpec
-from orca.model.spec_texts import text_fields
+from orca.model.images.build import BuildSpec
+from orca.model.secrets.credential_rules import is_credential, is_external_credential
+from orca.model.secrets.references import secret_id
+from orca.model.spec.service import ServiceSpec
+from orca.model.spec.texts import text_fields
 from orca.specs.compose.include_and_extends import assemble
 from orca.specs.compose.project import read_compose_file
 from orca.specs.compose_project_name import NAME_VARIABLE, NameSources, ProjectNames, choose_names

@@ -6,8 +6,8 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from orca.model.preview import BUDGET_BYTES_MIN
-from orca.model.spec import ServiceSpec
+from orca.model.previews import BUDGET_BYTES_MIN
+from orca.model.spec.service import ServiceSpec
 from orca.model.updates.setting import (
     DOWNTIME_S_MAX,
     DOWNTIME_S_MIN,

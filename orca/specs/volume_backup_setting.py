@@ -2,9 +2,9 @@
 
 from collections.abc import Iterator
 
-from orca.model.spec import ServiceSpec
-from orca.model.storage import written_volumes
-from orca.model.volume_backup_setting import SavingSpec
+from orca.model.spec.service import ServiceSpec
+from orca.model.spec.volume_backup import SavingSpec
+from orca.model.volumes.storage import written_volumes
 from orca.specs.error_collector import Fault
 from orca.specs.typed_cursor import Item, Section
 

@@ -15,8 +15,8 @@ from typing import Final
 
 import msgspec
 
-from orca.atomic_files import replacing
 from orca.errors import InvalidRequestError, NotAvailableError, NotFoundError
+from orca.host.atomic_files import replacing
 from orca.model.units import format_bytes
 from orca.weights.chat_template import TEMPLATE, TOKENIZER_CONFIG
 from orca.weights.download_progress import reporting_progress

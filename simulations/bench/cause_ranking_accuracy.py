@@ -6,7 +6,7 @@ whole diagnosis on live services.
 
 from collections.abc import Callable, Sequence
 
-from orca.model.alert import AlertView
+from orca.model.alerts.views import AlertView
 from simulations.bench.incidents import SETS, Incident, diagnosed_alert, read_incidents
 from simulations.bench.report import Measurement, show
 

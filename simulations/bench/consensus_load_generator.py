@@ -19,7 +19,7 @@ from typing import Final, Protocol
 
 import msgspec
 
-from orca.framing import FrameReader, encode_frame
+from node.core.network.framing import FrameReader, encode_frame
 
 WARM_UP_S: Final = 1.0
 NAMES: Final = 1_000

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from orca.model.ids import ServiceName
-from orca.model.spec import ContainerImage, PortSpec, PullPolicy, ServiceSpec
+from orca.model.spec.service import ContainerImage, PortSpec, PullPolicy, ServiceSpec
 from simulations.bench.docker_sandbox import IMAGE, PORT, EngineSocket, fetch_body, run_inside, until
 from simulations.bench.node_process import NodeProcess, route_of, running_node
 from simulations.bench.report import Measurement, print_progress, show

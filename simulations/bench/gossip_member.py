@@ -15,7 +15,7 @@ from gossip.driver import GossipDriver, open_sockets, resolve_seed
 from gossip.machine import ORCA_TAG, Gossip, config_of
 from gossip.serf import EventRequested, LeaveRequested, StatusChanged, UserEventReceived
 from gossip.swim import PROFILES, JoinRequested
-from node.core.clock_and_ids import SystemClock
+from node.core.clock.real_clock import SystemClock
 
 RETRY_S = 1.0
 

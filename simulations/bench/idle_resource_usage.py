@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from orca.model.ids import BlobDigest, ServiceName
-from orca.model.spec import ContainerImage, PortSpec, PullPolicy, ServiceSpec, WasmModule, WorkloadSource
+from orca.model.spec.service import ContainerImage, PortSpec, PullPolicy, ServiceSpec, WasmModule, WorkloadSource
 from simulations.bench.docker_sandbox import COMMAND, IMAGE, PORT, ROOT, EngineSocket, run_inside, until
 from simulations.bench.node_process import NodeProcess, route_of, running_node
 from simulations.bench.report import Measurement, print_progress, show

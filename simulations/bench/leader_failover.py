@@ -15,9 +15,9 @@ from typing import Any, Final
 
 import msgspec
 
-from orca.model.core_api_view import DeployRequest
+from orca.model.deploys.requests import DeployRequest
 from orca.model.ids import ServiceName
-from orca.model.spec import ContainerImage, ServiceSpec
+from orca.model.spec.service import ContainerImage, ServiceSpec
 from simulations.bench.docker_sandbox import until
 from simulations.bench.node_process import NodeProcess, free_port, join_cluster, running_node
 from simulations.bench.report import Measurement, print_progress, show

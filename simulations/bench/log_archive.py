@@ -24,7 +24,7 @@ from node.workloads.log_archive.segments import Origin
 from node.workloads.log_archive.store import LogStore
 from orca.config import NodeConfig
 from orca.model.ids import AllocationId, ServiceId, ServiceName, SpecRevision
-from orca.model.spec import ContainerImage, PullPolicy, RuntimeKind, ServiceSpec
+from orca.model.spec.service import ContainerImage, PullPolicy, RuntimeKind, ServiceSpec
 from simulations.bench.docker_sandbox import IMAGE, EngineSocket, run_inside, until
 from simulations.bench.node_process import NodeProcess, running_node
 from simulations.bench.report import Measurement, print_progress, show

@@ -13,8 +13,8 @@ from typing import Any
 
 import msgspec
 
-from orca.model.core_api_view import DeployRequest
-from orca.model.spec import RouteSpec, ServiceSpec
+from orca.model.deploys.requests import DeployRequest
+from orca.model.spec.service import RouteSpec, ServiceSpec
 from simulations.bench.docker_sandbox import ROOT, fetch_body, until
 
 

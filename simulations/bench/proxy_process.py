@@ -19,8 +19,8 @@ from node.proxy.routing.sni_table import Chain, build_certificate_table
 from node.proxy.transport.listening_sockets import open_listeners
 from orca.config import NodeConfig, ProxySection
 from orca.model.ids import AllocationId, ServiceId
-from orca.model.route_rules import RateSpec, RouteRules
-from orca.model.spec import RouteSpec
+from orca.model.spec.route_rules import RateSpec, RouteRules
+from orca.model.spec.service import RouteSpec
 from orca.model.units import Instant, WallMs
 
 HOST: Final = "127.0.0.1"

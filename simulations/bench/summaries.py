@@ -20,10 +20,10 @@ from node.alerts.local_model.driver import LocalModel
 from node.alerts.summaries.alert_facts import overview_of
 from node.alerts.summaries.local_writer import LocalWriter
 from node.alerts.summaries.status_note import StatusNote
-from node.core.clock_and_ids import SystemClock
+from node.core.clock.real_clock import SystemClock
 from orca.config import AiSection
 from orca.errors import InvalidRequestError, OrcaError
-from orca.model.alert import AlertView
+from orca.model.alerts.views import AlertView
 from simulations.bench.report import Measurement, print_progress, show
 
 

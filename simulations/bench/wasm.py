@@ -24,9 +24,9 @@ import trio
 from node.runtime.interface import RuntimeEvent, Workload
 from node.runtime.wasm.driver import WasmRuntime
 from node.runtime.wasm.wagi import Request, make_environment
-from orca.model.allocation import PrepareProgress
 from orca.model.ids import AllocationId, BlobDigest, ClusterId, NodeId, ServiceId, ServiceName, SpecRevision
-from orca.model.spec import PortSpec, ServiceSpec, WasmModule
+from orca.model.replicas.allocation import PrepareProgress
+from orca.model.spec.service import PortSpec, ServiceSpec, WasmModule
 from orca.model.units import Instant, WallMs
 from simulations.bench import wasm_components
 from simulations.bench.report import Measurement, show

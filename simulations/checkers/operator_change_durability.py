@@ -4,7 +4,7 @@ from collections.abc import Iterable, Iterator
 
 from consensus.state.cluster import REQUESTS_KEPT, ClusterState
 from consensus.state.commands import PutServices, ScaleService
-from orca.model.core_api_view import ChangeAction
+from orca.model.deploys.requests import ChangeAction
 from simulations.nodes.operator_base import SubmittedCommand
 
 NAME = "acknowledged"

@@ -3,8 +3,8 @@
 from consensus.scheduler.observed_state import ObservedState
 from consensus.state.cluster import ServiceRecord
 from consensus.state.commands import Command, CommitPlan
-from orca.model.allocation import DesiredStatus
-from orca.model.spec import PREEMPTION_DISTANCE
+from orca.model.replicas.allocation import DesiredStatus
+from orca.model.spec.service import PREEMPTION_DISTANCE
 from simulations.checkers.node_base import NodeChecker
 from simulations.nodes.node import Host
 

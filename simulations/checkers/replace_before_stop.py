@@ -4,10 +4,10 @@ from consensus.scheduler.observed_state import ObservedState
 from consensus.scheduler.reconciliation.update_order import effective_order
 from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.commands import Command, CommitPlan
-from orca.model.allocation import Allocation, DesiredStatus
 from orca.model.ids import AllocationId, ServiceId
-from orca.model.node import NodeAvailability
-from orca.model.rollout_settings import UpdateOrder
+from orca.model.nodes.facts import NodeAvailability
+from orca.model.replicas.allocation import Allocation, DesiredStatus
+from orca.model.spec.rollout import UpdateOrder
 from simulations.checkers.node_base import NodeChecker
 from simulations.nodes.node import Host
 

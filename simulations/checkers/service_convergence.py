@@ -9,10 +9,10 @@ from typing import Final
 
 from consensus.state.cluster import ServiceRecord
 from consensus.state.snapshot import encode_snapshot
-from orca.model.allocation import Allocation, DesiredStatus
-from orca.model.core_api_view import RolloutState
 from orca.model.ids import AllocationId
-from orca.model.spec import ContainerImage
+from orca.model.replicas.allocation import Allocation, DesiredStatus
+from orca.model.services.views import RolloutState
+from orca.model.spec.service import ContainerImage
 from simulations.checkers.node_base import NodeChecker
 from simulations.nodes.cluster import Cluster
 from simulations.nodes.container_engine import Image

@@ -24,9 +24,9 @@ from consensus.state.apply import apply
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import AcceptEmptyVolumes, decode_command
 from consensus.state.commands.volume_transfers import CancelMove, FailMove, RemoveVolume, SwitchOwner
+from consensus.state.queries.volumes.groups import owners
+from consensus.state.records.volume_transfers import Cleanup, MoveRecord
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
-from consensus.state.transfer_records import Cleanup, MoveRecord
-from consensus.state.volume_groups import owners
 from orca.model.ids import LogIndex, NodeId, Term
 from simulations.checkers.node_base import NodeChecker
 from simulations.nodes.container_engine import Container

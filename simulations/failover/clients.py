@@ -3,12 +3,12 @@
 from collections.abc import Generator, Mapping
 from typing import Final
 
-from consensus.state.update_queries import is_shut
+from consensus.state.queries.updates.status import is_shut
 from node.app_data.replication import lease
 from node.ingress.route_builder import hold_of
-from orca.model.allocation import DesiredStatus
-from orca.model.failover import WriteHold
+from orca.model.failover.settings import WriteHold
 from orca.model.ids import NodeId, ServiceId
+from orca.model.replicas.allocation import DesiredStatus
 from simulations.failover import member as members
 from simulations.failover.containers import Container
 from simulations.failover.host import Host

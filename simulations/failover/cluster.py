@@ -5,10 +5,10 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from consensus.state.commands import Command, PutServices, SpecEntry
-from consensus.state.failover_records import FailoverGroup
-from orca.model.failover import FailoverSpec
+from consensus.state.records.failover import FailoverGroup
+from orca.model.failover.settings import FailoverSpec
 from orca.model.ids import NodeId, ServiceName
-from orca.model.spec import ContainerImage, MountSpec, RouteSpec, ServiceSpec
+from orca.model.spec.service import ContainerImage, MountSpec, RouteSpec, ServiceSpec
 from simulations.control_plane import ControlPlane
 from simulations.failover.clients import Clients
 from simulations.failover.host import Host

@@ -6,10 +6,10 @@ from functools import partial
 from typing import Final
 
 from consensus.state.commands import ConfirmVolume
-from node.core.permit import NO_PERMIT, Permit
-from orca.model.allocation import Allocation, AllocationStatus, DesiredStatus, Phase
+from node.core.services.permit import NO_PERMIT, Permit
 from orca.model.ids import AllocationId, ProjectName
-from orca.model.spec import ServiceSpec
+from orca.model.replicas.allocation import Allocation, AllocationStatus, DesiredStatus, Phase
+from orca.model.spec.service import ServiceSpec
 from orca.model.units import WallMs
 from simulations.failover.ledger import Ledger
 from simulations.failover.machine import PROJECT, Machine, volume_of

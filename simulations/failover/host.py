@@ -7,15 +7,15 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from consensus.state.witnesses import witnesses
+from consensus.state.queries.witnesses import witnesses
 from node.app_data.pool.member_record import MemberRecord
-from node.app_data.pool_members.start_gate import StartGate, hold_back_unstored, must_stop_writers
+from node.app_data.pool_members.start_guard import StartGate, hold_back_unstored, must_stop_writers
 from node.app_data.volumes.transfer.ownership_fence import OwnershipFence
 from node.cluster.membership.link_health import LinkHealth
-from orca.model.allocation import AllocationStatus
-from orca.model.failover import CopyFault, CopyReport, PoolReport
+from orca.model.failover.reports import CopyFault, CopyReport, PoolReport
 from orca.model.ids import AllocationId
-from orca.model.node import ClosedPort, NodeFacts
+from orca.model.nodes.facts import ClosedPort, NodeFacts
+from orca.model.replicas.allocation import AllocationStatus
 from simulations.control_plane import facts_of
 from simulations.failover.containers import Containers
 from simulations.failover.ledger import Ledger

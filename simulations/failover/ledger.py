@@ -4,10 +4,10 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from consensus.state.cluster import ClusterState
-from consensus.state.failover_records import FailoverGroup
-from consensus.state.update_queries import is_shut
-from consensus.state.witnesses import witnesses
-from orca.model.failover import SnapshotId
+from consensus.state.queries.updates.status import is_shut
+from consensus.state.queries.witnesses import witnesses
+from consensus.state.records.failover import FailoverGroup
+from orca.model.failover.reports import SnapshotId
 from orca.model.ids import NodeId
 from simulations.failover.machine import PROJECT, VOLUME, Machine
 from simulations.failover.pool import PRESENT, MemberDirectory, Volume, Writes

@@ -5,9 +5,10 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from consensus.state.failover_records import FailoverGroup, FailoverPhase
+from consensus.state.records.failover import FailoverGroup, FailoverPhase
 from node.app_data.replication.trial_writes import TRIAL_EVERY_S, TrialWrites
-from orca.model.failover import NO_SNAPSHOT, CopyReport, WriteHold
+from orca.model.failover.reports import NO_SNAPSHOT, CopyReport
+from orca.model.failover.settings import WriteHold
 from orca.model.ids import NodeId
 from simulations.failover.ledger import Ledger
 from simulations.failover.machine import Machine

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from consensus.state.commands import DrainNode, RemoveNode, UndrainNode
 from consensus.state.commands.failover import SwitchProject
-from orca.model.failover import FailoverSpec
+from orca.model.failover.settings import FailoverSpec
 from orca.model.ids import NodeId
 from orca.model.postgres import Priority
 from simulations.failover.cluster import Cluster

@@ -5,10 +5,10 @@ from collections.abc import Callable, Iterator
 from msgspec.structs import replace
 
 from consensus.state.commands import ConfirmVolume
-from consensus.state.failover_records import UNATTACHED, FailoverGroup, FailoverPhase, VolumeChange
+from consensus.state.records.failover import UNATTACHED, FailoverGroup, FailoverPhase, VolumeChange
 from node.app_data.pool.member_record import is_current_epoch
-from node.app_data.pool_members.start_gate import MountedVolumes
-from orca.model.failover import ChangeReport, CopyReport
+from node.app_data.pool_members.start_guard import MountedVolumes
+from orca.model.failover.reports import ChangeReport, CopyReport
 from orca.model.ids import NodeId
 from simulations.failover.machine import Machine, volume_of
 from simulations.failover.pool import PRESENT, MemberDirectory, Volume

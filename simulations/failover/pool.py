@@ -7,7 +7,7 @@ from typing import Final
 from node.app_data.pool.member_record import MemberRecord
 from node.app_data.replication.journal import Journal
 from node.app_data.replication.messages import Increment
-from orca.model.failover import SnapshotId
+from orca.model.failover.reports import SnapshotId
 
 type Writes = int
 PRESENT: Final[Writes] = 1

@@ -7,7 +7,7 @@ from node.app_data.replication import record_changes
 from node.app_data.replication.journal import Journal
 from node.app_data.replication.lease import GrantedLease
 from node.app_data.replication.messages import Inventory, Offer
-from orca.model.failover import SnapshotId
+from orca.model.failover.reports import SnapshotId
 from orca.model.ids import NodeId
 from simulations.failover.ledger import Ledger
 from simulations.failover.machine import Machine

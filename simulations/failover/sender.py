@@ -8,12 +8,12 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from consensus.state.schema_gates import SchemaGate
+from consensus.state.schema_changes import SchemaGate
 from node.app_data.replication import record_changes
 from node.app_data.replication.lane import Lane, Round
 from node.app_data.replication.messages import Increment, Inventory, Offer
 from node.app_data.replication.shipping import Shipping
-from orca.model.failover import SnapshotId
+from orca.model.failover.reports import SnapshotId
 from orca.model.ids import NodeId
 from orca.model.units import WallMs
 from simulations.failover.ledger import Ledger

@@ -12,16 +12,17 @@ from consensus.scheduler.context import SchedulingContext
 from consensus.scheduler.failover import controller as failover_controller
 from consensus.scheduler.failover import owner_health
 from consensus.scheduler.failover.controller import _stops
-from consensus.state.failover_records import FailoverGroup, FailoverPhase
+from consensus.state.records.failover import FailoverGroup, FailoverPhase
 from node.app_data.pool.member_record import MemberRecord
-from node.app_data.pool_members.start_gate import StartGate
+from node.app_data.pool_members.start_guard import StartGate
 from node.app_data.replication import lease, record_changes
 from node.app_data.replication.journal import Journal
 from node.app_data.replication.lane import Round
 from node.app_data.replication.messages import Increment, Offer
 from node.app_data.replication.shipping import Shipping
 from node.app_data.volumes.transfer.ownership_fence import OwnershipFence
-from orca.model.failover import CopyReport, WriteHold
+from orca.model.failover.reports import CopyReport
+from orca.model.failover.settings import WriteHold
 from orca.model.ids import AllocationId, NodeId
 from simulations.failover import host, member
 from simulations.failover.receiver import Receiver

@@ -22,14 +22,14 @@ from consensus.state.cluster import ClusterState, Outcome, ServiceRecord
 from consensus.state.commands import Eviction
 from consensus.state.handlers import leases
 from consensus.state.handlers import services as putting
-from consensus.state.records import LeaseRecord
+from consensus.state.records.leases import LeaseRecord
 from node.proxy.routing.drain_messages import DrainRequest
 from node.workloads.health.machine import BecameReady, HealthMonitor, HealthTransition
 from node.workloads.reconciler.machine import Reconciler
 from node.workloads.reconciler.replica_state import AllocationState
 from orca.model.ids import AllocationId, LogIndex, NodeId, ServiceId, StateRevision
-from orca.model.scaling import ScaleSpec
-from orca.model.spec import ServiceSpec
+from orca.model.spec.scaling import ScaleSpec
+from orca.model.spec.service import ServiceSpec
 from orca.model.units import Instant
 from simulations.fault_selection import only_faults
 from simulations.nodes import ingress, prober, raft_replica, scaling

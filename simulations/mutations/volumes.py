@@ -7,8 +7,8 @@ from consensus.scheduler.context import SchedulingContext
 from consensus.scheduler.moves.volume_moves import Runs, StartProgress
 from consensus.state.cluster import ClusterState
 from consensus.state.handlers import volume_moves as move_handlers
-from consensus.state.handlers.volume_cleanup import add_leftovers
-from consensus.state.transfer_records import Cleanup, MoveRecord, StandbyRecord, VolumeRef
+from consensus.state.handlers.volumes.cleanup import add_leftovers
+from consensus.state.records.volume_transfers import Cleanup, MoveRecord, StandbyRecord, VolumeRef
 from node.app_data.volumes.transfer.ownership_fence import OwnershipFence
 from orca.model.ids import NodeId, StateRevision
 from orca.model.units import WallMs

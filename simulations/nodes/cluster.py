@@ -10,12 +10,12 @@ from consensus.scheduler.observed_state import ObservedState
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import Command
 from consensus.state.commands.base import SCHEMA
-from consensus.state.records import NodeRecord
+from consensus.state.records.nodes import NodeRecord
 from consensus.subgroup import target_size
 from gossip.machine import config_of
 from gossip.swim import ORCA
 from orca.model.ids import NodeId, StateRevision
-from orca.model.node import NodeFacts
+from orca.model.nodes.facts import NodeFacts
 from orca.model.units import Bytes, MilliCpu, WallMs
 from simulations.checker_base import CheckerSet
 from simulations.gossip_cluster.group import Group

@@ -21,10 +21,10 @@ from node.runtime.interface import (
     RuntimeStateChanged,
 )
 from node.workloads.reconciler.events_and_effects import Assignment
-from orca.model.allocation import Endpoint
 from orca.model.ids import AllocationId, NodeId
-from orca.model.node import RuntimeState
-from orca.model.spec import ContainerImage, RuntimeKind
+from orca.model.nodes.facts import RuntimeState
+from orca.model.replicas.allocation import Endpoint
+from orca.model.spec.service import ContainerImage, RuntimeKind
 from orca.model.units import WallMs
 from simulations.world import World
 

@@ -5,7 +5,7 @@ from typing import Final
 
 import msgspec
 
-from node.core.observed_state import ObservedTable
+from node.core.state.observed_state import ObservedTable
 from node.ingress.route_builder import routed_service
 from node.mesh.stream_purpose import Purpose
 from node.proxy.routing.balancer import pick_target

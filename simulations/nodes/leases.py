@@ -4,7 +4,7 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from consensus.state.cluster import ClusterState, Outcome
-from node.core.permit import Permit
+from node.core.services.permit import Permit
 from node.mesh.stream_purpose import Purpose
 from node.workloads.singletons.lease_claims_and_commands import claims_of, command_of, response_of
 from node.workloads.singletons.lease_machine import (
@@ -40,8 +40,8 @@ from node.workloads.singletons.messages import (
     read_response,
 )
 from orca.errors import NotLeaderError, OrcaError, from_body, to_body
-from orca.model.allocation import AllocationStatus, Phase
 from orca.model.ids import AllocationId, NodeId
+from orca.model.replicas.allocation import AllocationStatus, Phase
 from orca.model.units import Instant, WallMs
 from simulations.nodes.container_engine import Engine
 from simulations.nodes.mesh import Connection, SimulatedMesh

@@ -15,8 +15,8 @@ from gossip.serf.effects import StatusChanged as MembersChanged
 from gossip.swim_and_serf_messages import Address
 from node.cluster.membership.gossip_node_types import GossipNode
 from node.cluster.membership.peer_facts import NODE_KEY, PeerFacts, fact_of, status_key
-from node.core.observed_state import ObservedTable
-from node.core.permit import Permit
+from node.core.services.permit import Permit
+from node.core.state.observed_state import ObservedTable
 from node.mesh.stream_purpose import Purpose
 from node.runtime.interface import RuntimeEvent, RuntimeStateChanged
 from node.workloads.health.machine import HealthTransition
@@ -32,10 +32,10 @@ from node.workloads.reconciler.events_and_effects import (
 from node.workloads.reconciler.machine import Reconciler
 from node.workloads.reconciler_adapter import AssignmentTracker, is_final, verdict_of
 from orca.config import ReconcilerConfig
-from orca.model.allocation import AllocationStatus
 from orca.model.ids import AllocationId, NodeId
-from orca.model.member_view import MemberState
-from orca.model.node import NodeFacts
+from orca.model.nodes.facts import NodeFacts
+from orca.model.nodes.members import MemberState
+from orca.model.replicas.allocation import AllocationStatus
 from orca.model.units import Instant, WallMs
 from simulations.gossip_cluster.member import Member
 from simulations.nodes.container_engine import Container, Engine

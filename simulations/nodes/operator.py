@@ -29,9 +29,9 @@ from orca.model.ids import (
     SpecRevision,
     split_service_id,
 )
-from orca.model.node import NodeAvailability
-from orca.model.rollout_settings import DeploySpec, DeployStrategy, UpdateOrder
-from orca.model.spec import (
+from orca.model.nodes.facts import NodeAvailability
+from orca.model.spec.rollout import DeploySpec, DeployStrategy, UpdateOrder
+from orca.model.spec.service import (
     DEFAULT_PRIORITY,
     PREEMPTION_DISTANCE,
     ContainerImage,

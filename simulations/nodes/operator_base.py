@@ -18,10 +18,7 @@ from orca.model.ids import (
     RequestId,
     ServiceId,
 )
-from orca.model.spec import (
-    ServiceSpec,
-    template_of,
-)
+from orca.model.spec.service import ServiceSpec, template_of
 from simulations.nodes.cluster import Cluster
 from simulations.nodes.node import Host
 from simulations.world import World

@@ -4,9 +4,9 @@ from collections.abc import Callable
 from typing import Final
 
 from node.workloads.health.machine import HealthMonitor, HealthTransition, ProbeKind
-from orca.clock_rng_ids import Clock
 from orca.model.ids import AllocationId
-from orca.model.spec import ServiceSpec
+from orca.model.spec.service import ServiceSpec
+from orca.timing.clock_rng_ids import Clock
 from simulations.nodes.container_engine import Engine
 from simulations.nodes.process_lifetime import ProcessLifetime
 from simulations.world import RandomStream, Timer

@@ -31,10 +31,10 @@ from consensus.scheduler.observed_state import ObservedState
 from consensus.state.cluster import ClusterState, Outcome
 from consensus.state.commands import Command, decode_command
 from consensus.state.schema import check_proposable
-from orca.clock_rng_ids import IdSource
 from orca.errors import OrcaError, StoreFullError
 from orca.model.ids import LogIndex, NodeId
 from orca.model.units import WallMs
+from orca.timing.clock_rng_ids import IdSource
 from simulations.checker_base import CheckerSet
 from simulations.network import Network
 from simulations.raft_host import RaftHost, Tuning

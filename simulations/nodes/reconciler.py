@@ -25,10 +25,10 @@ from node.workloads.reconciler.events_and_effects import (
     Tick,
 )
 from node.workloads.reconciler.machine import Reconciler
-from orca.clock_rng_ids import Clock
 from orca.config import ReconcilerConfig
-from orca.model.allocation import Endpoint
 from orca.model.ids import AllocationId
+from orca.model.replicas.allocation import Endpoint
+from orca.timing.clock_rng_ids import Clock
 from simulations.nodes.container_engine import Engine, Image, image_of
 from simulations.nodes.process_lifetime import ProcessLifetime
 from simulations.world import RandomStream, Timer

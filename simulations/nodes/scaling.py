@@ -8,13 +8,13 @@ from collections.abc import Mapping
 from typing import Final
 
 from consensus.scheduler.autoscaling import Scaler, scaling_command
-from consensus.state.records import ServiceRecord
+from consensus.state.records.services import ServiceRecord
 from node.services.autoscaling.load_metrics import CPU, loads_of
-from orca.model.allocation import DesiredStatus
 from orca.model.ids import NodeId, ProjectName, ServiceId, ServiceName
-from orca.model.scaling import ScaleSpec
-from orca.model.spec import ContainerImage, PortSpec, Resources, RouteSpec, ServiceSpec
-from orca.model.timeseries import SeriesPoint, SeriesView
+from orca.model.monitoring.timeseries import SeriesPoint, SeriesView
+from orca.model.replicas.allocation import DesiredStatus
+from orca.model.spec.scaling import ScaleSpec
+from orca.model.spec.service import ContainerImage, PortSpec, Resources, RouteSpec, ServiceSpec
 from orca.model.units import MilliCpu
 from simulations.nodes.cluster import Cluster
 from simulations.nodes.container_engine import Image

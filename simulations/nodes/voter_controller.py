@@ -7,7 +7,7 @@ from consensus.subgroup import SubgroupConfig
 from node.cluster.membership.gossip_node_types import GossipNode
 from node.cluster.replication.voter_candidates import loads_of
 from node.cluster.replication.voter_policy import VoterPolicy, membership_change_of
-from node.core.observed_state import ObservedTable
+from node.core.state.observed_state import ObservedTable
 from orca.model.ids import NodeId
 from simulations.nodes.process_lifetime import ProcessLifetime
 from simulations.nodes.raft_replica import ReplicaHost

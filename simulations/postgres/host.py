@@ -8,8 +8,8 @@ from consensus.postgres.failover import Reports
 from consensus.state.cluster import ClusterState
 from node.app_data.postgres.member import Member, Surroundings
 from node.app_data.postgres.protocol import Action
-from orca.model.allocation import Allocation, AllocationStatus, DesiredStatus, Health, Phase
 from orca.model.ids import AllocationId, NodeId, ServiceId
+from orca.model.replicas.allocation import Allocation, AllocationStatus, DesiredStatus, Health, Phase
 from orca.model.units import WallMs
 from simulations.postgres.server import Container, Data, Troubles
 from simulations.world import World

@@ -18,11 +18,11 @@ from consensus.state.commands.failover import SwitchProject
 from consensus.state.commands.restores import ForgetReplacedData
 from consensus.state.commands.services_and_plans import RemoveServices
 from consensus.state.commands.volume_transfers import RemoveVolume
-from consensus.state.failover_records import FailoverGroup, FailoverPhase
-from consensus.state.witnesses import server_count, witnesses
-from orca.model.allocation import DesiredStatus
-from orca.model.failover import CopyFault
+from consensus.state.queries.witnesses import server_count, witnesses
+from consensus.state.records.failover import FailoverGroup, FailoverPhase
+from orca.model.failover.reports import CopyFault
 from orca.model.ids import NodeId
+from orca.model.replicas.allocation import DesiredStatus
 from simulations.checker_base import CheckerSet
 from simulations.failover.cluster import Cluster
 from simulations.failover.host import Host

@@ -13,11 +13,11 @@ from typing import Any, Final
 from consensus.postgres.failover import streaming_members
 from consensus.state.commands import DrainNode, PutServices, RemoveService, SpecEntry, UndrainNode
 from consensus.state.commands.postgres import SwitchPrimary
-from consensus.state.replicated_data.postgres_status import describe_problem
-from orca.model.core_api_view import RolloutState
+from consensus.state.queries.replicated_data.postgres_status import describe_problem
 from orca.model.ids import ServiceName
 from orca.model.postgres import PostgresSpec, Priority
-from orca.model.spec import ContainerImage, MountSpec, ServiceSpec
+from orca.model.services.views import RolloutState
+from orca.model.spec.service import ContainerImage, MountSpec, ServiceSpec
 from simulations.checker_base import CheckerSet
 from simulations.fault_selection import FaultMix
 from simulations.postgres.cluster import Cluster

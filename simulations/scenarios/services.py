@@ -9,8 +9,8 @@ from typing import Final
 
 import msgspec
 
-from orca.model.node import NodeAvailability
-from orca.model.rollout_settings import DeployStrategy
+from orca.model.nodes.facts import NodeAvailability
+from orca.model.spec.rollout import DeployStrategy
 from simulations.checker_base import CheckerSet
 from simulations.checkers import operator_change_durability
 from simulations.checkers.capacity import Capacity

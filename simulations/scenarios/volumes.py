@@ -9,8 +9,8 @@ from typing import Final
 
 import msgspec
 
-from consensus.state.volume_groups import owners
-from orca.model.node import NodeAvailability
+from consensus.state.queries.volumes.groups import owners
+from orca.model.nodes.facts import NodeAvailability
 from simulations.checker_base import CheckerSet
 from simulations.checkers.node_base import connect
 from simulations.checkers.raft import ElectionSafety, StateMachineSafety

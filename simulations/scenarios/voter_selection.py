@@ -12,11 +12,11 @@ from typing import Final
 
 import msgspec
 
-from consensus.state.records import NodeRecord
+from consensus.state.records.nodes import NodeRecord
 from consensus.subgroup import ChangeKind, SubgroupConfig
 from node.cluster.replication.voter_policy import VoterPolicy, membership_change_of
+from orca.model.access.roles_and_ca_states import NodeRole
 from orca.model.ids import NodeId
-from orca.model.roles_and_ca_states import NodeRole
 from orca.model.units import WallMs
 from simulations.checker_base import CheckerSet
 from simulations.checkers.voters import NAME as SEATS

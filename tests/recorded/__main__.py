@@ -35,26 +35,16 @@ from node.cluster.membership.tags import own_tags
 from node.cluster.pki import messages as trust
 from node.cluster.pki.join_protocol import request_join
 from node.cluster.secrets.peer_rpc import SecretRequest, SecretResponse
-from node.core.acme_challenge import ChallengeResponse, ChallengeType
+from node.core.ingress.acme_challenge import ChallengeResponse, ChallengeType
 from node.ingress.certificates.signer import LeafRequest, LeafResponse
 from node.mesh.driver import MeshAddress
 from node.mesh.session import Abort, End, Leave, Ping, Priority, Send
 from node.proxy.routing.drain_messages import DrainRequest
 from node.workloads.singletons import messages as leases
 from orca.errors import ForbiddenError, to_body
-from orca.model.allocation import AllocationStatus, Endpoint, Phase
-from orca.model.core_api_view import (
-    ChangeAction,
-    ChangeReply,
-    EventsReply,
-    NodeView,
-    Observation,
-    ServiceChange,
-    ServicesReply,
-    StatusReply,
-)
-from orca.model.doctor import DiskView, LinkKind, LinkView, NodeReport
-from orca.model.event import EventKind, NodeEvent
+from orca.model.access.roles_and_ca_states import ApiRole
+from orca.model.deploys.requests import ChangeAction, ChangeReply, ServiceChange
+from orca.model.events import EventKind, NodeEvent
 from orca.model.ids import (
     AllocationId,
     ClusterId,
@@ -71,10 +61,14 @@ from orca.model.ids import (
     Term,
     TokenId,
 )
-from orca.model.member_view import MemberState, MemberView, NodesReply
-from orca.model.node import NodeAddresses, NodeFacts, RuntimeState
-from orca.model.roles_and_ca_states import ApiRole
-from orca.model.spec import RuntimeKind
+from orca.model.monitoring.doctor import DiskView, LinkKind, LinkView, NodeReport
+from orca.model.monitoring.views import EventsReply
+from orca.model.nodes.facts import NodeAddresses, NodeFacts, RuntimeState
+from orca.model.nodes.members import MemberState, MemberView, NodesReply
+from orca.model.observation import Observation
+from orca.model.replicas.allocation import AllocationStatus, Endpoint, Phase
+from orca.model.services.views import NodeView, ServicesReply, StatusReply
+from orca.model.spec.service import RuntimeKind
 from orca.model.units import Bytes, MilliCpu, WallMs
 from orca.version import VERSION
 from tests.recorded.app_data_messages import of_app_data

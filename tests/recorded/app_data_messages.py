@@ -11,9 +11,10 @@ from node.app_data.backups.repository.wal_positions import Mark, Replay
 from node.app_data.history.rpc import FindSnapshot, FoundSnapshot, HistoryReply, ListSnapshots, PinForRelease
 from node.app_data.pool.history_record import Entry, History, Pin
 from node.app_data.replication.messages import Inventory, Offer
-from orca.model.failover import ChangeReport, CopyFault, CopyReport, PoolReport, SnapshotId, WriteHold
-from orca.model.node import NodeFacts
-from orca.model.restore import RestorePhase
+from orca.model.failover.reports import ChangeReport, CopyFault, CopyReport, PoolReport, SnapshotId
+from orca.model.failover.settings import WriteHold
+from orca.model.nodes.facts import NodeFacts
+from orca.model.restores.views import RestorePhase
 from orca.version import VERSION
 from tests.recorded.recordings import Piece, meaning
 

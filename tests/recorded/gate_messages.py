@@ -10,7 +10,7 @@ from node.app_data.replication.permits.permit import Permit
 from node.ingress.gate import messages as gate
 from node.ingress.gate.links import LinkRequest
 from node.network.address_set import AddressSet
-from orca.model.failover import WriteHold
+from orca.model.failover.settings import WriteHold
 
 KEY = b"k" * 32
 CLIENT = "203.0.113.7"

@@ -9,9 +9,9 @@ from node.network.firewall.known_restrictions import KnownRestrictions, Restrict
 from node.network.iptables.port_access import Condition, HostFilter, InputChain, Rule
 from node.proxy.routing.drain_messages import NO_REPLICA, DrainRequest
 from node.workloads.inspection.messages import FetchPages, Inspection, Page, Prepare, ReadDatabases, ReadLog
-from orca.model.doctor import ModelReport, NodeReport
-from orca.model.node import WITNESS_REFUSAL, ClosedPort
-from orca.model.roles_and_ca_states import ApiRole
+from orca.model.access.roles_and_ca_states import ApiRole
+from orca.model.monitoring.doctor import ModelReport, NodeReport
+from orca.model.nodes.facts import WITNESS_REFUSAL, ClosedPort
 from orca.model.updates.findings import DatabaseFinding, Findings, PageFinding
 
 ALLOCATION = "aaaaaaaaaaaa"

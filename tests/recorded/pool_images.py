@@ -24,8 +24,8 @@ import trio
 from trio.testing import memory_stream_pair
 
 from consensus.state.cluster import ClusterState
-from consensus.state.failover_records import FailoverGroup
-from consensus.state.transfer_records import VolumeRef
+from consensus.state.records.failover import FailoverGroup
+from consensus.state.records.volume_transfers import VolumeRef
 from node.app_data.history.keeper import HistoryKeeper
 from node.app_data.history.rpc import FindSnapshot, PinForRelease
 from node.app_data.pool.file_system import PoolLocation
@@ -35,10 +35,11 @@ from node.app_data.pool.set_aside import SetAsideArea, entry_name
 from node.app_data.replication.messages import read_offer
 from node.app_data.replication.receiver import Receiver
 from node.app_data.replication.sender import Sender
-from node.core.wakeup import Wakeup
+from node.core.tasks.wakeup import Wakeup
 from node.mesh.chunk_stream import ChunkStream
 from node.mesh.length_prefixed_stream import FrameStream
-from orca.model.failover import NO_SNAPSHOT, FailoverSpec, HistorySpec
+from orca.model.failover.reports import NO_SNAPSHOT
+from orca.model.failover.settings import FailoverSpec, HistorySpec
 
 NODES = ("owner", "standby")
 POOL_BYTES = 256 * 2**20

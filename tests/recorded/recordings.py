@@ -30,12 +30,14 @@ from node.network import port_restrictions
 from node.proxy.routing.drain_messages import read_drain_request
 from node.workloads.inspection import messages as inspection
 from node.workloads.singletons import messages as leases
-from orca.model.allocation import AllocationStatus
-from orca.model.core_api_view import ChangeReply, EventsReply, ServicesReply, StatusReply
-from orca.model.failover import WriteHold
+from orca.model.deploys.requests import ChangeReply
+from orca.model.failover.settings import WriteHold
 from orca.model.ids import NodeId
-from orca.model.member_view import NodesReply
-from orca.model.node import NodeFacts
+from orca.model.monitoring.views import EventsReply
+from orca.model.nodes.facts import NodeFacts
+from orca.model.nodes.members import NodesReply
+from orca.model.replicas.allocation import AllocationStatus
+from orca.model.services.views import ServicesReply, StatusReply
 
 PEERS: Final = Path(__file__).parent / "peers"
 POOLS: Final = Path(__file__).parent / "pools"

@@ -11,7 +11,7 @@ from msgspec import inspect
 
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import Command
-from orca.model.spec import ServiceSpec
+from orca.model.spec.service import ServiceSpec
 
 
 def stored_fields():

@@ -32,25 +32,26 @@ from consensus.state.commands.services_and_plans import RemoveServices, Rollback
 from consensus.state.commands.spec_credentials import AddCredentialKey, EncryptedRevision, EncryptRevisions
 from consensus.state.commands.sso import PutSso, PutSsoRule, RevokeSsoUser, SignIn
 from consensus.state.commands.volumes import Reservation, ReserveVolumes
-from consensus.state.following_records import NewImage, TagRecord
-from consensus.state.repository_records import ItemStatus, RepositorySettings, RepositoryStatus
+from consensus.state.records.backup_repository import ItemStatus, RepositorySettings, RepositoryStatus
+from consensus.state.records.following import NewImage, TagRecord
 from consensus.state.snapshot import encode_snapshot
 from node.cluster.secrets.project_variables import VariableStore
 from node.cluster.sso.identity import identity_of
 from node.services.updates.policy import Action
-from orca.model.api_token import SECRET_BYTES, SESSION_ID_PREFIX, make_api_token
-from orca.model.failover import FailoverSpec, HistorySpec, SnapshotId
-from orca.model.image_pin import ImagePin
-from orca.model.restore import SourceKind, VolumeSource
-from orca.model.roles_and_ca_states import ApiRole
-from orca.model.route_rules import RouteRules
+from orca.model.access.api_token import SECRET_BYTES, SESSION_ID_PREFIX, make_api_token
+from orca.model.access.roles_and_ca_states import ApiRole
+from orca.model.access.sso import SsoRule, SsoSettings
+from orca.model.failover.reports import SnapshotId
+from orca.model.failover.settings import FailoverSpec, HistorySpec
+from orca.model.images.pins import ImagePin
+from orca.model.restores.views import SourceKind, VolumeSource
 from orca.model.sources.variables import Definition, LineKind, ProjectVariables
-from orca.model.spec import MountKind, MountSpec, RouteSpec
-from orca.model.sso import SsoRule, SsoSettings
-from orca.model.storage import volumes_of
+from orca.model.spec.route_rules import RouteRules
+from orca.model.spec.service import MountKind, MountSpec, RouteSpec
 from orca.model.updates.findings import DatabaseFinding, Findings, PageFinding
 from orca.model.updates.progress import UpdatePhase
 from orca.model.updates.setting import UpdateSetting
+from orca.model.volumes.storage import volumes_of
 from tests.recorded.recordings import Piece, meaning
 from tests.support.consensus.desired_state import make_spec, template
 from tests.support.consensus.scheduler.failover_world import app

@@ -19,13 +19,13 @@ from gossip.serf import StatusChange
 from gossip.swim_and_serf_messages import Address
 from node.cluster.membership.member_events import MemberEventRecorder
 from node.cluster.membership.suspicion_reporting import LASTING_MS, SuspicionFilter
-from node.core.clock_and_ids import SystemClock
-from node.core.event_identity import event_subject, fingerprint_of, has_actor, is_out_of_memory
+from node.core.clock.real_clock import SystemClock
+from node.core.monitoring.event_identity import event_subject, fingerprint_of, has_actor, is_out_of_memory
 from node.monitoring.event_merge import merge_events
 from node.monitoring.raft_command_events import events_of
 from node.store.event_recorder import EventRecorder
-from orca.model.event import EventKind, NodeEvent
-from orca.model.member_view import MemberState, MemberView
+from orca.model.events import EventKind, NodeEvent
+from orca.model.nodes.members import MemberState, MemberView
 
 CASES = json.loads((Path(__file__).parent / "events" / "0.1.0.json").read_text())
 

@@ -26,14 +26,14 @@ from node.cluster.membership.tags import mesh_of, node_of
 from node.cluster.pki.join_protocol import JoinParameters, request_join
 from node.cluster.pki.local_key_store import NodeKeys
 from node.cluster.pki.messages import JoinResponse, decode_message
+from node.core.network.framing import PROTOCOL_VERSION, FrameReader, encode_frame
 from node.ingress.gate.messages import DaemonMessage, GateMessage
 from node.mesh.session import Accepted, Ended, Established, Limits, Priority, Received, Writable
 from node.mesh.session.control_messages import Hello
 from orca.errors import PeerProtocolError
-from orca.framing import PROTOCOL_VERSION, FrameReader, encode_frame
+from orca.model.access.join_token import parse_join_token
 from orca.model.ids import LogIndex, NodeId, RequestId
-from orca.model.join_token import parse_join_token
-from orca.model.node import NodeAddresses
+from orca.model.nodes.facts import NodeAddresses
 from orca.model.units import Instant, WallMs
 from orca.version import VERSION
 from tests.recorded.recordings import PEERS, READERS, Piece, covers, load, meaning

@@ -16,7 +16,7 @@ from node.app_data.pool.set_aside import SetAsideArea, entry_name
 from node.app_data.replication.journal import Journal
 from node.app_data.replication.journal_file import JournalFile
 from node.app_data.replication.record_changes import parent_for
-from orca.model.failover import SnapshotId
+from orca.model.failover.reports import SnapshotId
 from tests.recorded.pool_images import NODES
 from tests.recorded.recordings import JOURNALS, POOLS, covers, meaning
 

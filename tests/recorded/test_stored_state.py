@@ -11,15 +11,15 @@ from consensus.state.commands import decode_command
 from consensus.state.commands.base import SCHEMA
 from consensus.state.commands.services_and_plans import RollbackProject
 from consensus.state.commands.updates import ReportUpdate
-from consensus.state.following_queries import new_images, updater_limit
+from consensus.state.queries.access.sso_access import access_of
+from consensus.state.queries.updates.following import new_images, updater_limit
+from consensus.state.queries.updates.status import checkpoint_of, is_rehearsal, is_shut, running_update
+from consensus.state.queries.witnesses import relies_on_witness, witnesses
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
-from consensus.state.sso_access import access_of
-from consensus.state.update_queries import checkpoint_of, is_rehearsal, is_shut, running_update
-from consensus.state.witnesses import relies_on_witness, witnesses
 from node.app_data.volumes.project_directories import DirectoryFinder
 from node.cluster.secrets.project_variables import VariableStore
-from orca.model.failover import SnapshotId
-from orca.model.image_pin import ImagePin, pin_of
+from orca.model.failover.reports import SnapshotId
+from orca.model.images.pins import ImagePin, pin_of
 from orca.model.sources.directories import DirectoriesRequest, RelativeDirectory
 from tests.recorded.recordings import READERS, covers, load, meaning
 from tests.recorded.state_fields import stored_fields

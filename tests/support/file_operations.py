@@ -12,7 +12,7 @@ import stat
 import struct
 from pathlib import Path
 
-from node.core.system_calls import copy_range
+from node.core.host.system_calls import copy_range
 
 KIB = 1024
 CHATTR_FLAGS = {"C": 0x800000, "S": 0x8, "d": 0x40, "A": 0x80, "D": 0x10000}

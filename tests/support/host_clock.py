@@ -1,6 +1,6 @@
 """A host whose clocks a test controls, with the node's clock on top."""
 
-from node.core.node_clock import NodeClock
+from node.core.clock.node_clock import NodeClock
 
 MINUTE, HOUR, DAY = 60_000, 3_600_000, 86_400_000
 YEAR = 365 * DAY

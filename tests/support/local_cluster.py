@@ -17,9 +17,9 @@ from typing import Any
 
 import msgspec
 
-from orca.model.core_api_view import DeployRequest
+from orca.model.deploys.requests import DeployRequest
 from orca.model.ids import ServiceName
-from orca.model.spec import ContainerImage, PullPolicy, ServiceSpec
+from orca.model.spec.service import ContainerImage, PullPolicy, ServiceSpec
 from tests.support.daemon import Node
 from tests.support.http_client import Reply
 from tests.support.ports import free_port

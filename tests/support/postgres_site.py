@@ -6,9 +6,9 @@ from consensus.state.commands import (
     PutServices,
     SpecEntry,
 )
-from consensus.state.replicated_data.postgres_status import describe_problem
+from consensus.state.queries.replicated_data.postgres_status import describe_problem
 from orca.model.postgres import PostgresSpec
-from orca.model.spec import MountSpec
+from orca.model.spec.service import MountSpec
 from simulations.postgres.cluster import Cluster
 from simulations.postgres.host import SERVICE
 from simulations.world import World

@@ -14,7 +14,7 @@ import trio
 
 from consensus.state.cluster import ClusterState
 from consensus.state.commands.base import SCHEMA
-from consensus.state.repository_records import RepositoryRecord, RepositorySettings
+from consensus.state.records.backup_repository import RepositoryRecord, RepositorySettings
 from node.app_data.backups.coverage import BackupItem
 from node.app_data.backups.omissions import Servers
 from node.app_data.backups.postgres_backup import DataDirectory
@@ -28,7 +28,7 @@ from node.app_data.backups.repository.wal_replay import recover, wal_tar
 from node.app_data.backups.repository.wal_shipper import WalShipper
 from node.app_data.backups.volume_reader import BaseBackupReader
 from node.runtime.interface import LogStream
-from orca.backup.recovery_key import make_recovery_key, repository_access
+from orca.backups.recovery_key import make_recovery_key, repository_access
 from tests.support.postgres_members import HOME
 
 COPY = BackupItem("shop/data", "1", "n1", ())

@@ -14,7 +14,7 @@ import pytest
 import trio
 from msgspec.structs import replace
 
-from consensus.state.failover_records import Deletion, FailoverGroup, FailoverPhase
+from consensus.state.records.failover import Deletion, FailoverGroup, FailoverPhase
 from node.app_data.history.failed_update import FailedUpdateSnapshots
 from node.app_data.history.keeper import HistoryKeeper
 from node.app_data.pool import btrfs
@@ -31,13 +31,14 @@ from node.app_data.replication.record_changes import with_taken
 from node.app_data.replication.sender import GIVE_WAY_S, Sender
 from node.app_data.replication.shipping import Lane
 from node.app_data.volumes.transfer.rsync import copy_locally
-from node.core.clock_and_ids import SystemClock, SystemIds
-from node.core.wakeup import Wakeup
+from node.core.clock.real_clock import SystemClock, SystemIds
+from node.core.tasks.wakeup import Wakeup
 from node.mesh.chunk_stream import ChunkStream
 from node.mesh.length_prefixed_stream import FrameStream
 from orca.errors import ConflictError, OrcaError
-from orca.model.failover import NO_SNAPSHOT, FailoverSpec, HistorySpec, SnapshotId
-from orca.model.restore import VolumeSource
+from orca.model.failover.reports import NO_SNAPSHOT, SnapshotId
+from orca.model.failover.settings import FailoverSpec, HistorySpec
+from orca.model.restores.views import VolumeSource
 from tests.support import host_clock
 
 pytestmark = pytest.mark.medium

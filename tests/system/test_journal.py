@@ -9,7 +9,7 @@ from contextlib import asynccontextmanager
 import pytest
 import trio
 
-from consensus.state.failover_records import FailoverPhase
+from consensus.state.records.failover import FailoverPhase
 from node.app_data.pool import member_store
 from node.app_data.pool.file_system import PoolLocation
 from node.app_data.pool.member_store import MemberStore, load_store, read_record
@@ -22,8 +22,8 @@ from node.app_data.replication.journal_file import JournalFile
 from node.app_data.replication.patch_proofs import PatchProofs
 from node.app_data.replication.receiver import Receiver
 from node.app_data.replication.send_stream.writer import SnapshotWriter
-from node.core.clock_and_ids import SystemIds
-from orca.model.failover import CopyFault
+from node.core.clock.real_clock import SystemIds
+from orca.model.failover.reports import CopyFault
 from tests.system.test_failover_pool import SMALL, directory, run, shipping_pair, until
 
 __all__ = ["directory"]

@@ -5,9 +5,9 @@ import os
 import msgspec
 import pytest
 
-from orca.model.core_api_view import DeployRequest
+from orca.model.deploys.requests import DeployRequest
 from orca.model.ids import ProjectName, ServiceName
-from orca.model.spec import ContainerImage, PullPolicy, ServiceSpec
+from orca.model.spec.service import ContainerImage, PullPolicy, ServiceSpec
 from simulations.bench.docker_sandbox import UnixConnection
 from tests.support.hosts.cluster import running_cluster
 from tests.support.hosts.engines import current_docker

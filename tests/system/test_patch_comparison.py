@@ -12,7 +12,7 @@ import pytest
 from node.app_data.pool import subvolumes
 from node.app_data.replication.patches import comparison
 from node.app_data.replication.patches.comparison import find_difference
-from node.core.system_calls import punch_hole
+from node.core.host.system_calls import punch_hole
 from tests.support.file_operations import KIB, acl_with, clone_range, everything_in, opened, toggle_flag, write_at
 from tests.support.snapshot_copies import mounted_btrfs
 

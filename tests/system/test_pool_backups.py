@@ -13,8 +13,8 @@ import pytest
 import trio
 
 from consensus.state.cluster import ClusterState
-from consensus.state.failover_records import FailoverGroup, FailoverPhase
-from consensus.state.transfer_records import VolumeRef
+from consensus.state.records.failover import FailoverGroup, FailoverPhase
+from consensus.state.records.volume_transfers import VolumeRef
 from node.app_data.backups.reader_factory import PreparedVolume, ReaderFactory
 from node.app_data.backups.snapshots import driver
 from node.app_data.backups.snapshots.driver import Containers, Snapshots, Source
@@ -25,10 +25,11 @@ from node.app_data.pool.member_record import MemberRecord
 from node.app_data.pool.member_store import MemberStore
 from node.app_data.pool.mount_table import bind
 from node.app_data.pool.set_aside import SetAsideArea
-from node.core.clock_and_ids import SystemClock, SystemIds
+from node.core.clock.real_clock import SystemClock, SystemIds
 from node.runtime.volume_place import VolumePlace
 from orca.errors import ConflictError, NotAvailableError
-from orca.model.failover import NO_SNAPSHOT, FailoverSpec
+from orca.model.failover.reports import NO_SNAPSHOT
+from orca.model.failover.settings import FailoverSpec
 from tests.system import test_failover_pool
 from tests.system.test_failover_pool import SMALL, WAIT_S, run, until
 

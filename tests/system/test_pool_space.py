@@ -9,9 +9,9 @@ import pytest
 from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
-from consensus.state.failover_records import FailoverGroup
-from consensus.state.preview_records import PreviewRecord
-from consensus.state.transfer_records import VolumeRef
+from consensus.state.records.failover import FailoverGroup
+from consensus.state.records.previews import PreviewRecord
+from consensus.state.records.volume_transfers import VolumeRef
 from node.app_data.pool import preview_budgets
 from node.app_data.pool.file_system import PoolLocation
 from node.app_data.pool.member_record import MemberRecord
@@ -20,8 +20,9 @@ from node.app_data.pool.preview_budgets import PreviewBudgets
 from node.app_data.pool.set_aside import SetAsideArea
 from node.app_data.pool.space import MIB
 from node.app_data.space_usage import largest_volumes
-from node.core.clock_and_ids import SystemIds
-from orca.model.failover import NO_SNAPSHOT, FailoverSpec
+from node.core.clock.real_clock import SystemIds
+from orca.model.failover.reports import NO_SNAPSHOT
+from orca.model.failover.settings import FailoverSpec
 from tests.system.test_failover_pool import directory, run
 
 __all__ = ["directory"]

@@ -5,14 +5,14 @@ from typing import Final
 
 from consensus.scheduler.failover.service_gaps import TURN_ON
 from consensus.state.cluster import ClusterState
-from orca.model.connectivity import network_id
+from orca.model.failover.protection import GapKind, ProtectionGap
 from orca.model.ids import NodeId
-from orca.model.job_derivation import is_run
-from orca.model.node import NodeFacts
-from orca.model.protection import GapKind, ProtectionGap
-from orca.model.replication import replicates_itself
-from orca.model.shared_networks import network_members, shared_networks
-from orca.model.spec import RuntimeKind, ServiceSpec
+from orca.model.network.shared_networks import network_members, shared_networks
+from orca.model.nodes.facts import NodeFacts
+from orca.model.replicas.replication import replicates_itself
+from orca.model.spec.connectivity import network_id
+from orca.model.spec.job_derivation import is_run
+from orca.model.spec.service import RuntimeKind, ServiceSpec
 from orca.release import version_numbers
 
 _HOLDS_ALL_OUTPUT_SINCE: Final = version_numbers("0.7.0")

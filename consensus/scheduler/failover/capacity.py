@@ -7,9 +7,9 @@ from consensus.scheduler.failover.volumes import FailoverProject
 from consensus.scheduler.placement.architecture import architecture_mismatch
 from consensus.scheduler.placement.node_snapshot import NodeSnapshot
 from consensus.state.cluster import ServiceRecord
-from consensus.state.failover_records import FailoverGroup
-from orca.model.allocation import DesiredStatus
+from consensus.state.records.failover import FailoverGroup
 from orca.model.ids import NodeId
+from orca.model.replicas.allocation import DesiredStatus
 from orca.model.units import format_bytes, format_cpu
 
 

@@ -36,22 +36,23 @@ from consensus.scheduler.failover.members import (
 from consensus.scheduler.failover.owner_health import OwnerHealth
 from consensus.scheduler.failover.volumes import FailoverProject, failover_projects
 from consensus.scheduler.reconciliation.allocation_health import has_finished, is_terminal
-from consensus.state.backup_queries import cluster_restore_hold, running_restore
 from consensus.state.commands import CommitPlan
-from consensus.state.failover_records import FailoverGroup, FailoverPhase, VolumeChange
-from consensus.state.restore_records import ProjectRestore
-from consensus.state.returning_volumes import earlier_specs, may_return_to_pool, returning_volume
-from consensus.state.schema_gates import SchemaGate
-from consensus.state.transfer_queries import barred_nodes
-from consensus.state.update_queries import is_shut
-from consensus.state.volume_groups import allocations_using
-from consensus.state.witnesses import relies_on_witness
-from orca.clock_rng_ids import IdSource
-from orca.model.allocation import Allocation, DesiredStatus, Phase
-from orca.model.failover import CopyFault, FailoverSpec
+from consensus.state.queries.backups import cluster_restore_hold, running_restore
+from consensus.state.queries.restores.returning_volumes import earlier_specs, may_return_to_pool, returning_volume
+from consensus.state.queries.updates.status import is_shut
+from consensus.state.queries.volume_transfers import barred_nodes
+from consensus.state.queries.volumes.groups import allocations_using
+from consensus.state.queries.witnesses import relies_on_witness
+from consensus.state.records.failover import FailoverGroup, FailoverPhase, VolumeChange
+from consensus.state.records.restores import ProjectRestore
+from consensus.state.schema_changes import SchemaGate
+from orca.model.failover.reports import CopyFault
+from orca.model.failover.settings import FailoverSpec
 from orca.model.ids import AllocationId, NodeId, ProjectName, ServiceId
-from orca.model.replication import replicates_itself
+from orca.model.replicas.allocation import Allocation, DesiredStatus, Phase
+from orca.model.replicas.replication import replicates_itself
 from orca.model.units import WallMs, is_in_future
+from orca.timing.clock_rng_ids import IdSource
 
 
 class FailoverPlan(NamedTuple):

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from consensus.scheduler.context import SchedulingContext
 from consensus.scheduler.failover.volumes import FailoverProject
 from consensus.state.cluster import ServiceRecord
-from consensus.state.kept_hostnames import HOSTNAME_DIGITS, can_keep_hostname
+from consensus.state.queries.failover.kept_hostnames import HOSTNAME_DIGITS, can_keep_hostname
 from orca.model.ids import ServiceId
 
 

@@ -5,10 +5,10 @@ from typing import Final, NamedTuple
 
 from consensus.scheduler.context import SchedulingContext
 from consensus.scheduler.failover.volumes import FailoverProject
-from consensus.state.failover_records import FailoverGroup
+from consensus.state.records.failover import FailoverGroup
 from orca.model.ids import NodeId
-from orca.model.node import NodeFacts
-from orca.model.volume_use import runs_postgres
+from orca.model.nodes.facts import NodeFacts
+from orca.model.volumes.use import runs_postgres
 
 SETTLE_MS: Final = 600_000
 """How long after a takeover a project may move on. A later restart would come as a surprise."""

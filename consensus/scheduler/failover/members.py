@@ -13,20 +13,20 @@ from consensus.scheduler.failover.likeness import Difference, difference
 from consensus.scheduler.failover.volumes import FailoverProject
 from consensus.scheduler.placement.feasible import check_availability, check_node, check_static_fit
 from consensus.scheduler.placement.node_snapshot import NodeSnapshot
-from consensus.state.backup_queries import needed_sources
 from consensus.state.cluster import ClusterState
-from consensus.state.failover_records import FailoverGroup
-from consensus.state.host_ties import home_of, host_tie
-from consensus.state.replicated_data.lookup import failover_group_of
-from consensus.state.transfer_queries import barred_nodes
-from consensus.state.volume_groups import owners
-from consensus.state.volume_queries import data_nodes
-from consensus.state.witnesses import machine_of, witnesses
-from orca.model.failover import CopyFault
+from consensus.state.queries.backups import needed_sources
+from consensus.state.queries.replicated_data.lookup import failover_group_of
+from consensus.state.queries.services.host_ties import home_of, host_tie
+from consensus.state.queries.volume_transfers import barred_nodes
+from consensus.state.queries.volumes.groups import owners
+from consensus.state.queries.volumes.locations import data_nodes
+from consensus.state.queries.witnesses import machine_of, witnesses
+from consensus.state.records.failover import FailoverGroup
+from orca.model.failover.reports import CopyFault
 from orca.model.ids import NodeId
-from orca.model.spec import RuntimeKind
-from orca.model.storage import local_volumes
+from orca.model.spec.service import RuntimeKind
 from orca.model.units import WallMs
+from orca.model.volumes.storage import local_volumes
 
 URGENT_REBUILD_MS: Final = 15_000
 """The longest wait for a standby while responses wait for it too."""

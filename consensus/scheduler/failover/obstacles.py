@@ -10,12 +10,12 @@ from consensus.scheduler.failover.members import ownership_obstacle
 from consensus.scheduler.failover.volumes import FailoverProject
 from consensus.scheduler.placement.node_snapshot import NodeSnapshot
 from consensus.state.cluster import ClusterState
-from consensus.state.failover_records import FailoverGroup
-from consensus.state.volume_groups import owners
-from orca.model.failover import FailoverSpec
-from orca.model.failover_view import FAILOVER_SETTING, ExcludedVolume
+from consensus.state.queries.volumes.groups import owners
+from consensus.state.records.failover import FailoverGroup
+from orca.model.failover.settings import FailoverSpec
+from orca.model.failover.views import FAILOVER_SETTING, ExcludedVolume
 from orca.model.ids import NodeId
-from orca.model.job_derivation import is_run
+from orca.model.spec.job_derivation import is_run
 
 _NODES_SHOWN: Final = 3
 

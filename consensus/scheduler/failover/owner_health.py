@@ -3,7 +3,7 @@
 An owner that gossip has lost is *dead*. One that is alive is given up once the project has not worked there for
 `GIVE_UP_MS`, whatever the cause. There are two kinds of evidence:
 
-- An *outage* is the node's own: it has lost its engine, or is sick (`node.core.sick_nodes`).
+- An *outage* is the node's own: it has lost its engine, or is sick (`node.core.state.sick_nodes`).
 - A *stall* is seen only in the project: no standby gets its writes in time, or a replica that used to run cannot be
   started. The cause may travel with the project, so it is *on trial* after such a move, and no stall moves it again.
   The trial lasts until it works, and at least `TRIAL_MS`. If the stall has come back, it lasts `FAILED_TRIAL_MS`.
@@ -20,13 +20,13 @@ from consensus.failover.reports import Reports, can_fail_over, owner_report
 from consensus.scheduler.context import SchedulingContext, earliest
 from consensus.scheduler.failover.volumes import FailoverProject
 from consensus.scheduler.placement.relocation_policy import RESTART_GRACE_MS
-from consensus.state.backup_queries import running_restore
-from consensus.state.failover_records import FailoverGroup, FailoverPhase
-from consensus.state.volume_groups import allocations_using
-from orca.model.allocation import AllocationStatus, DesiredStatus
-from orca.model.core_api_view import RolloutState
-from orca.model.failover import CopyFault
+from consensus.state.queries.backups import running_restore
+from consensus.state.queries.volumes.groups import allocations_using
+from consensus.state.records.failover import FailoverGroup, FailoverPhase
+from orca.model.failover.reports import CopyFault
 from orca.model.ids import NodeId, display_name
+from orca.model.replicas.allocation import AllocationStatus, DesiredStatus
+from orca.model.services.views import RolloutState
 from orca.model.units import WallMs, is_in_future
 
 TAKEOVER_AFTER_MS: Final = 5_000

@@ -3,9 +3,9 @@
 from collections.abc import Iterable, Iterator
 
 from consensus.scheduler.context import SchedulingContext
-from orca.model.node import ClosedPort, NodeFacts
-from orca.model.protection import GapKind, ProtectionGap
-from orca.model.spec import ServiceSpec
+from orca.model.failover.protection import GapKind, ProtectionGap
+from orca.model.nodes.facts import ClosedPort, NodeFacts
+from orca.model.spec.service import ServiceSpec
 
 
 def closed_port_gaps(situation: SchedulingContext, specs: Iterable[ServiceSpec]) -> Iterator[ProtectionGap]:

@@ -12,18 +12,18 @@ from consensus.scheduler.failover.stray_data_gaps import stray_data_gaps
 from consensus.scheduler.failover.volumes import FailoverProject
 from consensus.scheduler.placement.feasible import check_static_fit
 from consensus.state.commands.base import OLDEST_WORKING_SCHEMA
-from consensus.state.failover_records import FailoverGroup
-from consensus.state.host_ties import host_tie
-from consensus.state.replicated_data.lookup import group_of_service
+from consensus.state.queries.replicated_data.lookup import group_of_service
+from consensus.state.queries.services.host_ties import host_tie
+from consensus.state.queries.volumes.groups import is_inside
+from consensus.state.queries.volumes.locations import data_nodes
+from consensus.state.records.failover import FailoverGroup
 from consensus.state.schema import explain_lag
-from consensus.state.volume_groups import is_inside
-from consensus.state.volume_queries import data_nodes
 from consensus.subgroup.voter_selection import target_size
-from orca.model.architectures import image_architecture
-from orca.model.failover_view import FailoverState, FailoverView
-from orca.model.protection import GapKind, Protection, ProtectionGap, protection_with
-from orca.model.roles_and_ca_states import NodeRole
-from orca.model.volume_use import runs_postgres
+from orca.model.access.roles_and_ca_states import NodeRole
+from orca.model.failover.protection import GapKind, Protection, ProtectionGap, protection_with
+from orca.model.failover.views import FailoverState, FailoverView
+from orca.model.nodes.architectures import image_architecture
+from orca.model.volumes.use import runs_postgres
 
 
 def protection_of(

@@ -5,10 +5,10 @@ from collections.abc import Collection, Mapping, Set
 from consensus.raft.quorum import quorum_size
 from consensus.scheduler.failover.obstacles import node_names
 from consensus.state.cluster import ClusterState
-from consensus.state.witnesses import same_host
+from consensus.state.queries.witnesses import same_host
+from orca.model.access.roles_and_ca_states import NodeRole
 from orca.model.ids import NodeId
-from orca.model.node import NodeFacts
-from orca.model.roles_and_ca_states import NodeRole
+from orca.model.nodes.facts import NodeFacts
 
 
 class Voters:

@@ -3,8 +3,8 @@
 from collections.abc import Iterable, Iterator
 
 from consensus.scheduler.context import SchedulingContext
-from orca.model.protection import GapKind, ProtectionGap
-from orca.model.spec import ServiceSpec
+from orca.model.failover.protection import GapKind, ProtectionGap
+from orca.model.spec.service import ServiceSpec
 
 
 def redis_gaps(situation: SchedulingContext, specs: Iterable[ServiceSpec]) -> Iterator[ProtectionGap]:

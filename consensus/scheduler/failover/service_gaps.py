@@ -4,19 +4,19 @@ import re
 from collections.abc import Iterator
 from typing import Final
 
-from consensus.state.host_ties import uses_engine_socket
-from orca.model.connectivity import definition_of, is_isolated, network_of
+from consensus.state.queries.services.host_ties import uses_engine_socket
+from orca.model.apps.redis_server import can_get_append_only_file, is_dragonfly, replies_from_memory
+from orca.model.apps.tested_apps import known_app
+from orca.model.apps.write_settings import MOSQUITTO, write_setting_of
+from orca.model.failover.protection import GapKind, ProtectionGap
+from orca.model.failover.unheld_calls import ALL_CALLS
 from orca.model.ids import display_name
-from orca.model.job_derivation import is_run
-from orca.model.protection import GapKind, ProtectionGap
-from orca.model.published_ports import can_relay, describe_ports, has_opted_out, loopback_hosts
-from orca.model.redis_server import can_get_append_only_file, is_dragonfly, replies_from_memory
-from orca.model.replication import replicates_itself
-from orca.model.spec import ContainerImage, PortSpec, RuntimeKind, ServiceSpec
-from orca.model.storage import local_volumes
-from orca.model.tested_apps import known_app
-from orca.model.unheld_calls import ALL_CALLS
-from orca.model.write_settings import MOSQUITTO, write_setting_of
+from orca.model.ingress.published_ports import can_relay, describe_ports, has_opted_out, loopback_hosts
+from orca.model.replicas.replication import replicates_itself
+from orca.model.spec.connectivity import definition_of, is_isolated, network_of
+from orca.model.spec.job_derivation import is_run
+from orca.model.spec.service import ContainerImage, PortSpec, RuntimeKind, ServiceSpec
+from orca.model.volumes.storage import local_volumes
 
 TURN_ON: Final = "remove `failover: false` from the service"
 DEPLOY_AGAIN: Final = "deploy again"

@@ -17,14 +17,15 @@ from consensus.scheduler.failover.obstacles import (
 )
 from consensus.scheduler.failover.owner_health import OwnerHealth
 from consensus.scheduler.failover.volumes import FailoverProject, failover_projects
-from consensus.state.backup_queries import describe_restore
 from consensus.state.cluster import ClusterState
-from consensus.state.failover_records import FailoverGroup, FailoverPhase
-from consensus.state.service_table import asks_for_failover
-from consensus.state.witnesses import witnesses
-from orca.backup_times import format_time
-from orca.model.failover import CopyFault, CopyReport, FailoverSpec, HoldDelay
-from orca.model.failover_view import FailoverStandbyView, FailoverState, FailoverView, TakeoverView
+from consensus.state.queries.backups import describe_restore
+from consensus.state.queries.witnesses import witnesses
+from consensus.state.records.failover import FailoverGroup, FailoverPhase
+from consensus.state.tables.services import asks_for_failover
+from orca.messages.times import format_time
+from orca.model.failover.reports import CopyFault, CopyReport, HoldDelay
+from orca.model.failover.settings import FailoverSpec
+from orca.model.failover.views import FailoverStandbyView, FailoverState, FailoverView, TakeoverView
 from orca.model.ids import NodeId, ProjectName
 
 _LAG_MS_MAX: Final = 60_000

@@ -4,11 +4,11 @@ from collections.abc import Iterable, Iterator
 
 from consensus.scheduler.job_results import Statuses
 from consensus.state.cluster import ClusterState
-from consensus.state.succession import keeps_files
-from orca.model.allocation import DesiredStatus
-from orca.model.own_files import IMMOVABLE
-from orca.model.protection import GapKind, ProtectionGap
-from orca.model.spec import ServiceSpec
+from consensus.state.queries.services.succession import keeps_files
+from orca.model.failover.protection import GapKind, ProtectionGap
+from orca.model.replicas.allocation import DesiredStatus
+from orca.model.replicas.own_files import IMMOVABLE
+from orca.model.spec.service import ServiceSpec
 
 
 def stray_data_gaps(state: ClusterState, statuses: Statuses, specs: Iterable[ServiceSpec]) -> Iterator[ProtectionGap]:

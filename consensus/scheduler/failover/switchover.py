@@ -10,9 +10,9 @@ from consensus.scheduler.failover.members import standby_obstacles
 from consensus.scheduler.failover.obstacles import describe_missing_standby
 from consensus.scheduler.failover.status import failover_view
 from consensus.scheduler.failover.volumes import FailoverProject, failover_projects
-from orca.model.failover_view import FailoverView
+from orca.model.failover.views import FailoverView
 from orca.model.ids import NodeId
-from orca.model.placement_and_drain_view import VolumeLeft
+from orca.model.nodes.placement import VolumeLeft
 
 
 def fit_successors(situation: SchedulingContext, project: FailoverProject, view: FailoverView) -> list[NodeId]:

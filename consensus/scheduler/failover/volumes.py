@@ -6,20 +6,20 @@ from typing import Final, NamedTuple
 
 from consensus.scheduler.placement.volumes import volume_bounds
 from consensus.state.cluster import ClusterState
-from consensus.state.failover_records import FailoverGroup
-from consensus.state.replicated_data.lookup import replicating_service
-from consensus.state.service_table import asks_for_failover
-from consensus.state.transfer_queries import active_moves, standbys_of
-from consensus.state.transfer_records import VolumeRef
-from consensus.state.volume_groups import allocations_using, is_inside, owners, reference
-from consensus.state.volume_links import move_conflict
-from consensus.state.volume_queries import slots_of
-from orca.model.failover import FailoverSpec
+from consensus.state.queries.replicated_data.lookup import replicating_service
+from consensus.state.queries.volume_transfers import active_moves, standbys_of
+from consensus.state.queries.volumes.groups import allocations_using, is_inside, owners, reference
+from consensus.state.queries.volumes.links import move_conflict
+from consensus.state.queries.volumes.locations import slots_of
+from consensus.state.records.failover import FailoverGroup
+from consensus.state.records.volume_transfers import VolumeRef
+from consensus.state.tables.services import asks_for_failover
+from orca.model.failover.settings import FailoverSpec
 from orca.model.ids import NodeId, ProjectName
-from orca.model.job_derivation import is_run
-from orca.model.replication import replicates_itself
-from orca.model.spec import RuntimeKind, ServiceSpec
-from orca.model.storage import Volume, VolumeKind, local_volumes
+from orca.model.replicas.replication import replicates_itself
+from orca.model.spec.job_derivation import is_run
+from orca.model.spec.service import RuntimeKind, ServiceSpec
+from orca.model.volumes.storage import Volume, VolumeKind, local_volumes
 
 _HOST_DIRECTORY: Final = re.compile(
     r"/(bin|boot|etc|home(/[^/]+)?|lib(64)?|media|mnt|opt|root|sbin|srv|tmp|usr(/local)?(/(bin|etc|lib|sbin|share))?)"

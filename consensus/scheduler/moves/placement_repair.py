@@ -17,11 +17,11 @@ from consensus.scheduler.reconciliation.allocation_health import is_ready
 from consensus.scheduler.serving_revision import serving_revision
 from consensus.state.cluster import ServiceRecord
 from consensus.state.commands import Move
-from orca.model.allocation import Allocation, DesiredStatus
-from orca.model.core_api_view import RolloutState
-from orca.model.rebalance_view import Rebalancing
-from orca.model.spec import ServiceSpec
-from orca.model.storage import pinned_volumes, written_volumes
+from orca.model.nodes.rebalancing import Rebalancing
+from orca.model.replicas.allocation import Allocation, DesiredStatus
+from orca.model.services.views import RolloutState
+from orca.model.spec.service import ServiceSpec
+from orca.model.volumes.storage import pinned_volumes, written_volumes
 
 
 class PlacementRepair(msgspec.Struct, frozen=True):

@@ -21,9 +21,9 @@ from consensus.scheduler.placement.feasible import AllowedNodes, Usage, check_no
 from consensus.scheduler.placement.node_snapshot import NodeSnapshot
 from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.commands import Eviction
-from orca.model.allocation import TERMINAL_PHASES, Allocation, DesiredStatus
 from orca.model.ids import AllocationId, ServiceId, display_name
-from orca.model.spec import PREEMPTION_DISTANCE, RestartPolicy, ServiceSpec
+from orca.model.replicas.allocation import TERMINAL_PHASES, Allocation, DesiredStatus
+from orca.model.spec.service import PREEMPTION_DISTANCE, RestartPolicy, ServiceSpec
 
 PREEMPTIONS_PER_PLAN_MAX: Final = 20
 """The number of allocations that one plan preempts for; the next plan continues."""

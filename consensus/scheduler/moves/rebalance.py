@@ -27,15 +27,15 @@ from consensus.scheduler.reconciliation.allocation_health import is_healthy
 from consensus.scheduler.reconciliation.update_order import effective_order
 from consensus.state.cluster import ServiceRecord
 from consensus.state.commands import Move
-from orca.model.allocation import TERMINAL_PHASES, Allocation, DesiredStatus
-from orca.model.core_api_view import RolloutState
 from orca.model.ids import NodeId, ServiceId
-from orca.model.node import NodeAvailability
-from orca.model.rebalance_view import Rebalancing
-from orca.model.rollout_settings import UpdateOrder
-from orca.model.spec import PlacementStrategy, ServiceSpec
-from orca.model.storage import local_volumes
+from orca.model.nodes.facts import NodeAvailability
+from orca.model.nodes.rebalancing import Rebalancing
+from orca.model.replicas.allocation import TERMINAL_PHASES, Allocation, DesiredStatus
+from orca.model.services.views import RolloutState
+from orca.model.spec.rollout import UpdateOrder
+from orca.model.spec.service import PlacementStrategy, ServiceSpec
 from orca.model.units import WallMs
+from orca.model.volumes.storage import local_volumes
 
 CONCURRENT_MOVES_MAX: Final = 3
 """The maximum number of concurrent moves."""

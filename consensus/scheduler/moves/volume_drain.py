@@ -2,12 +2,12 @@
 
 from consensus.scheduler.context import SchedulingContext
 from consensus.scheduler.moves.volume_moves import choose_target, describe_move, host_conflict
-from consensus.state.replicated_data.lookup import transfer_conflict
-from consensus.state.transfer_queries import BEFORE_SWITCH
-from consensus.state.volume_groups import VolumeGroup, groups_on
-from consensus.state.volume_links import move_conflict
+from consensus.state.queries.replicated_data.lookup import transfer_conflict
+from consensus.state.queries.volume_transfers import BEFORE_SWITCH
+from consensus.state.queries.volumes.groups import VolumeGroup, groups_on
+from consensus.state.queries.volumes.links import move_conflict
 from orca.model.ids import NodeId
-from orca.model.placement_and_drain_view import VolumeLeft
+from orca.model.nodes.placement import VolumeLeft
 
 
 def next_drain_move(situation: SchedulingContext, node: NodeId) -> tuple[str, NodeId] | None:

@@ -9,19 +9,19 @@ from consensus.scheduler.placement.feasible import check_node, check_static_fit
 from consensus.scheduler.placement.rank import load_of, preference_score
 from consensus.scheduler.reconciliation.allocation_health import has_finished, is_healthy
 from consensus.state.cluster import ServiceRecord
-from consensus.state.host_ties import home_of, host_tie
-from consensus.state.transfer_queries import standby_conflict, standbys_of
-from consensus.state.transfer_records import MoveRecord
-from consensus.state.volume_groups import VolumeGroup, allocations_using, groups_on
-from consensus.state.volume_queries import data_nodes
-from orca.model.allocation import TERMINAL_PHASES, Allocation, DesiredStatus, Phase
-from orca.model.core_api_view import RolloutState
+from consensus.state.queries.services.host_ties import home_of, host_tie
+from consensus.state.queries.volume_transfers import standby_conflict, standbys_of
+from consensus.state.queries.volumes.groups import VolumeGroup, allocations_using, groups_on
+from consensus.state.queries.volumes.locations import data_nodes
+from consensus.state.records.volume_transfers import MoveRecord
 from orca.model.ids import AllocationId, NodeId, display_name
-from orca.model.job_derivation import is_run
-from orca.model.spec import ServiceSpec
-from orca.model.storage import local_volumes
+from orca.model.replicas.allocation import TERMINAL_PHASES, Allocation, DesiredStatus, Phase
+from orca.model.services.views import RolloutState
+from orca.model.spec.job_derivation import is_run
+from orca.model.spec.service import ServiceSpec
 from orca.model.units import WallMs
-from orca.model.volume_view import MovePhase, describe_phase
+from orca.model.volumes.storage import local_volumes
+from orca.model.volumes.views import MovePhase, describe_phase
 
 type Runs = dict[AllocationId, tuple[Phase, int, WallMs | None, WallMs | None]]
 

@@ -4,12 +4,12 @@ from collections.abc import Iterable, Mapping
 
 from consensus.scheduler.placement.node_snapshot import NodeSnapshot, snapshot_nodes
 from consensus.state.cluster import ClusterState
-from orca.model.architectures import can_run, image_architecture
 from orca.model.ids import NodeId, display_name
-from orca.model.image_pin import pin_of
-from orca.model.node import NodeFacts
-from orca.model.placement_constraint import Operator, parse_constraint
-from orca.model.spec import ContainerImage, ServiceSpec, template_hash
+from orca.model.images.pins import pin_of
+from orca.model.nodes.architectures import can_run, image_architecture
+from orca.model.nodes.facts import NodeFacts
+from orca.model.nodes.placement_constraint import Operator, parse_constraint
+from orca.model.spec.service import ContainerImage, ServiceSpec, template_hash
 
 
 def architecture_mismatch(spec: ServiceSpec, site: NodeSnapshot) -> str:

@@ -17,12 +17,12 @@ from consensus.scheduler.placement.node_snapshot import (
 )
 from consensus.scheduler.placement.service_groups import ServiceGroups
 from consensus.state.cluster import ClusterState
-from consensus.state.records import NodeRecord
-from consensus.state.tracked_table import ChangeReader
-from orca.model.allocation import TERMINAL_PHASES
+from consensus.state.records.nodes import NodeRecord
+from consensus.state.tables.tracked import ChangeReader
 from orca.model.ids import NodeId, ServiceId
-from orca.model.node import NodeFacts
-from orca.model.spec import ContainerImage, ServiceSpec
+from orca.model.nodes.facts import NodeFacts
+from orca.model.replicas.allocation import TERMINAL_PHASES
+from orca.model.spec.service import ContainerImage, ServiceSpec
 
 
 class _Reservation(msgspec.Struct, frozen=True, gc=False):

@@ -1,4 +1,4 @@
-"""Choose the node for a group of services (`service_groups`), or for one with a home (`consensus.state.host_ties`).
+"""Choose the node for a group of services (`service_groups`), or for one with a home (`consensus.state.queries.services.host_ties`).
 
 In order of precedence, a group runs where its data and devices are, at a member's home, where most of its members
 already run, or on a node that has room for all of them. While the node with the data is down, the members without any
@@ -26,12 +26,12 @@ from consensus.scheduler.placement.node_snapshot import NodeSnapshot
 from consensus.scheduler.placement.service_groups import Group
 from consensus.scheduler.placement.volumes import volume_bounds
 from consensus.state.cluster import ClusterState
-from consensus.state.host_ties import has_explicit_placement, home_of, host_tie
-from orca.model.allocation import Allocation
+from consensus.state.queries.services.host_ties import has_explicit_placement, home_of, host_tie
 from orca.model.ids import NodeId
-from orca.model.spec import ServiceSpec
-from orca.model.storage import local_volumes, pinned_volumes
+from orca.model.replicas.allocation import Allocation
+from orca.model.spec.service import ServiceSpec
 from orca.model.units import WallMs
+from orca.model.volumes.storage import local_volumes, pinned_volumes
 
 STABLE_MS: Final = 45_000
 """Time without a fault after which running replicas move to a node."""

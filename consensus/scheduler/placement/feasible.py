@@ -8,13 +8,13 @@ import msgspec
 
 from consensus.scheduler.placement.architecture import architecture_mismatch
 from consensus.scheduler.placement.node_snapshot import NODE_REPLICAS_MAX, NodeSnapshot
-from orca.model.connectivity import options_of
-from orca.model.gpu import GpuRequest
 from orca.model.ids import NodeId, ServiceId, service_id
-from orca.model.node import WITNESS_REFUSAL, NodeFacts
-from orca.model.placement_constraint import attribute_of, parse_constraint, shown_attribute
-from orca.model.replication import replicates_itself
-from orca.model.spec import Protocol, ServiceSpec
+from orca.model.nodes.facts import WITNESS_REFUSAL, NodeFacts
+from orca.model.nodes.placement_constraint import attribute_of, parse_constraint, shown_attribute
+from orca.model.replicas.replication import replicates_itself
+from orca.model.spec.connectivity import options_of
+from orca.model.spec.gpu import GpuRequest
+from orca.model.spec.service import Protocol, ServiceSpec
 from orca.model.units import format_bytes, format_cpu
 
 PublishedPort = tuple[int, Protocol]

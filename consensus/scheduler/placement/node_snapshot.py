@@ -5,9 +5,9 @@ from typing import Final
 
 import msgspec
 
-from consensus.state.records import NodeRecord
+from consensus.state.records.nodes import NodeRecord
 from orca.model.ids import NodeId
-from orca.model.node import WITNESS_REFUSAL, NodeAvailability, NodeFacts
+from orca.model.nodes.facts import WITNESS_REFUSAL, NodeAvailability, NodeFacts
 
 NODE_REPLICAS_MAX: Final = 2500
 """2,000 replicas, and room to update them. Gossip must carry the status of each, and of those that have ended."""

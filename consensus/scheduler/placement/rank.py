@@ -12,8 +12,8 @@ from consensus.scheduler.placement.capacity import NodeTable
 from consensus.scheduler.placement.feasible import AllowedNodes, Usage, check_current_usage, check_node
 from consensus.scheduler.placement.node_snapshot import NodeSnapshot
 from orca.model.ids import NodeId
-from orca.model.placement_constraint import attribute_of, parse_constraint
-from orca.model.spec import PlacementStrategy, ServiceSpec
+from orca.model.nodes.placement_constraint import attribute_of, parse_constraint
+from orca.model.spec.service import PlacementStrategy, ServiceSpec
 
 type Key = tuple[float, ...]
 _FREE_MIN: Final = 0.01

@@ -19,7 +19,7 @@ An allocation whose GPU has failed leaves even if no other node could take it, b
 
 When a live node loses its engine, its containers may or may not still run, and nothing can stop them. After
 `RESTART_GRACE_MS`, those that can safely exist twice are *stranded*: they leave if another node could take them, and
-their replacement does not wait for them to stop. The same goes for a node that is sick (`node.core.sick_nodes`).
+their replacement does not wait for them to stop. The same goes for a node that is sick (`node.core.state.sick_nodes`).
 """
 
 import enum
@@ -34,11 +34,11 @@ from consensus.scheduler.placement.capacity import NodeTable
 from consensus.scheduler.placement.feasible import misplacement
 from consensus.scheduler.placement.node_snapshot import NodeSnapshot
 from consensus.state.cluster import ClusterState, ServiceRecord
-from orca.model.allocation import TERMINAL_PHASES, Allocation, AllocationStatus, DesiredStatus
 from orca.model.ids import AllocationId, NodeId
-from orca.model.spec import RuntimeKind
-from orca.model.storage import written_volumes
+from orca.model.replicas.allocation import TERMINAL_PHASES, Allocation, AllocationStatus, DesiredStatus
+from orca.model.spec.service import RuntimeKind
 from orca.model.units import WallMs
+from orca.model.volumes.storage import written_volumes
 
 UNHEARD_MS: Final = 30_000
 RESTART_GRACE_MS: Final = 20_000

@@ -7,14 +7,14 @@ Every service that *needs* it joins its group, and groups are transitive.
 from collections.abc import Iterable, Iterator
 
 from consensus.state.cluster import ClusterState
-from consensus.state.host_ties import is_single
-from consensus.state.records import ServiceRecord
-from consensus.state.tracked_table import ChangeReader
-from orca.model.connectivity import definition_of, network_of
+from consensus.state.queries.services.host_ties import is_single
+from consensus.state.records.services import ServiceRecord
+from consensus.state.tables.tracked import ChangeReader
 from orca.model.ids import ProjectName, ServiceId, split_service_id
-from orca.model.job_derivation import is_run
-from orca.model.spec import MountKind, MountSpec, ServiceSpec
-from orca.model.storage import is_system_path
+from orca.model.spec.connectivity import definition_of, network_of
+from orca.model.spec.job_derivation import is_run
+from orca.model.spec.service import MountKind, MountSpec, ServiceSpec
+from orca.model.volumes.storage import is_system_path
 
 type Group = tuple[ServiceSpec, ...]
 type _Resource = tuple[str, str]

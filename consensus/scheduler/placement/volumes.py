@@ -1,9 +1,9 @@
 """Place replicas where their data is.
 
 A replica on another node would start with an empty volume, which is worse than not starting. The state records where
-each slot wrote (`consensus.state.volume_queries`), even after its service is removed. If that data is lost, no node is
+each slot wrote (`consensus.state.queries.volumes.locations`), even after its service is removed. If that data is lost, no node is
 feasible until the user restores it or accepts an empty volume. An additional replica gets its data according to
-`consensus.state.volume_sharing`.
+`consensus.state.queries.volumes.sharing`.
 
 A replica that a move has stopped starts again even on a cordoned or draining node: otherwise a failed move would leave
 it down.
@@ -13,18 +13,18 @@ from collections.abc import Sequence
 
 from consensus.scheduler.placement.feasible import AllowedNodes
 from consensus.state.cluster import ClusterState
-from consensus.state.replicated_data.interface import MemberGroup
-from consensus.state.replicated_data.lookup import failover_group_of, group_of_volumes
-from consensus.state.transfer_queries import barred_nodes
-from consensus.state.volume_queries import data_nodes
-from consensus.state.volume_sharing import Sharing, common_volumes, homes_of, is_split, main_node, sharing_of
-from orca.model.allocation import Allocation, DesiredStatus
+from consensus.state.queries.replicated_data.interface import MemberGroup
+from consensus.state.queries.replicated_data.lookup import failover_group_of, group_of_volumes
+from consensus.state.queries.volume_transfers import barred_nodes
+from consensus.state.queries.volumes.locations import data_nodes
+from consensus.state.queries.volumes.sharing import Sharing, common_volumes, homes_of, is_split, main_node, sharing_of
 from orca.model.ids import NodeId, display_name
-from orca.model.job_derivation import is_run
-from orca.model.replication import replicates_itself
-from orca.model.spec import ContainerImage, ServiceSpec
-from orca.model.storage import Volume, VolumeKind, local_volumes, pinned_volumes, written_volumes
-from orca.model.volume_use import is_database_volume, uses_replica_number
+from orca.model.replicas.allocation import Allocation, DesiredStatus
+from orca.model.replicas.replication import replicates_itself
+from orca.model.spec.job_derivation import is_run
+from orca.model.spec.service import ContainerImage, ServiceSpec
+from orca.model.volumes.storage import Volume, VolumeKind, local_volumes, pinned_volumes, written_volumes
+from orca.model.volumes.use import is_database_volume, uses_replica_number
 
 
 def volume_bounds(state: ClusterState, spec: ServiceSpec, slot: int) -> AllowedNodes | None:

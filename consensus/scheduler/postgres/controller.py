@@ -10,11 +10,11 @@ from consensus.scheduler.postgres.outage import write_outage
 from consensus.scheduler.postgres.replicas import reconcile_postgres
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import CommitPlan
-from consensus.state.records import ServiceRecord
+from consensus.state.records.services import ServiceRecord
 from orca.model.ids import ServiceId
-from orca.model.image_pin import image_of
-from orca.model.image_reference import parse_reference
-from orca.model.spec import ServiceSpec
+from orca.model.images.pins import image_of
+from orca.model.images.references import parse_reference
+from orca.model.spec.service import ServiceSpec
 
 
 class PostgresController:

@@ -11,16 +11,16 @@ from consensus.scheduler.context import SchedulingContext
 from consensus.scheduler.placement.feasible import AllowedNodes, misplacement
 from consensus.scheduler.placement.rank import choose_nodes
 from consensus.scheduler.placement.relocation_policy import RESTART_GRACE_MS
-from consensus.state.replicated_data.postgres import lost_members
-from consensus.state.volume_groups import owners
-from consensus.state.witnesses import machine_of, witnesses
-from orca.clock_rng_ids import IdSource
+from consensus.state.queries.replicated_data.postgres import lost_members
+from consensus.state.queries.volumes.groups import owners
+from consensus.state.queries.witnesses import machine_of, witnesses
 from orca.model.ids import NodeId, ServiceId
-from orca.model.job_derivation import is_run
 from orca.model.postgres import PostgresSpec
-from orca.model.spec import RuntimeKind, ServiceSpec
-from orca.model.storage import local_volumes, pinned_volumes
+from orca.model.spec.job_derivation import is_run
+from orca.model.spec.service import RuntimeKind, ServiceSpec
 from orca.model.units import WallMs
+from orca.model.volumes.storage import local_volumes, pinned_volumes
+from orca.timing.clock_rng_ids import IdSource
 
 URGENT_REBUILD_MS = 15_000
 """The longest wait for a member while writes wait for it too."""

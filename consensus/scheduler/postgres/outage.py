@@ -10,11 +10,11 @@ from consensus.scheduler.data_controller import REPAIR_FIX, NodeLoss, WriteOutag
 from consensus.scheduler.placement.feasible import check_node
 from consensus.scheduler.postgres.members import URGENT_REBUILD_MS
 from consensus.single_copy import may_go_alone
-from consensus.state.replicated_data.postgres_status import describe_problem
-from consensus.state.witnesses import relies_on_witness
+from consensus.state.queries.replicated_data.postgres_status import describe_problem
+from consensus.state.queries.witnesses import relies_on_witness
 from orca.model.ids import NodeId
 from orca.model.postgres import PostgresSpec
-from orca.model.spec import ServiceSpec
+from orca.model.spec.service import ServiceSpec
 
 PROMOTION_S: Final = 3.0
 """To elect and promote a standby, and for another to follow it."""

@@ -19,20 +19,20 @@ from consensus.scheduler.reconciliation.allocation_health import is_healthy, is_
 from consensus.scheduler.reconciliation.dependencies import pending_prerequisite, unmet_dependency
 from consensus.scheduler.reconciliation.reconcile import ReconcileResult, reconcile
 from consensus.single_copy import may_go_alone
-from consensus.state.postgres_deploy_checks import is_turning_on
-from consensus.state.records import RevisionRecord, ServiceRecord
-from consensus.state.replicated_data.postgres import lost_members
-from consensus.state.replicated_data.postgres_status import describe_problem
-from consensus.state.transfer_queries import active_moves, barred_nodes, standbys_of
-from consensus.state.volume_queries import describe_losses
-from consensus.state.witnesses import relies_on_witness
-from orca.clock_rng_ids import IdSource
-from orca.model.allocation import Allocation, DesiredStatus, Health, Phase
-from orca.model.core_api_view import RolloutState
+from consensus.state.queries.replicated_data.postgres import lost_members
+from consensus.state.queries.replicated_data.postgres_deploy_checks import is_turning_on
+from consensus.state.queries.replicated_data.postgres_status import describe_problem
+from consensus.state.queries.volume_transfers import active_moves, barred_nodes, standbys_of
+from consensus.state.queries.volumes.locations import describe_losses
+from consensus.state.queries.witnesses import relies_on_witness
+from consensus.state.records.services import RevisionRecord, ServiceRecord
 from orca.model.ids import AllocationId, NodeId
 from orca.model.postgres import PostgresRole, PostgresSpec, Priority
-from orca.model.spec import ServiceSpec
+from orca.model.replicas.allocation import Allocation, DesiredStatus, Health, Phase
+from orca.model.services.views import RolloutState
+from orca.model.spec.service import ServiceSpec
 from orca.model.units import WallMs
+from orca.timing.clock_rng_ids import IdSource
 
 
 def reconcile_postgres(situation: SchedulingContext, record: ServiceRecord, ids: IdSource) -> ReconcileResult:

@@ -18,12 +18,12 @@ from consensus.scheduler.reconciliation.allocation_health import (
 )
 from consensus.scheduler.reconciliation.update_order import effective_order, may_run_on_two_hosts
 from consensus.state.cluster import ClusterState, ServiceRecord
-from orca.model.allocation import Allocation, DesiredStatus, Phase
-from orca.model.connectivity import joined_namespaces
 from orca.model.ids import AllocationId, service_id, singleton_lease
-from orca.model.rollout_settings import UpdateOrder
-from orca.model.spec import ServiceSpec
-from orca.model.storage import local_volumes
+from orca.model.replicas.allocation import Allocation, DesiredStatus, Phase
+from orca.model.spec.connectivity import joined_namespaces
+from orca.model.spec.rollout import UpdateOrder
+from orca.model.spec.service import ServiceSpec
+from orca.model.volumes.storage import local_volumes
 
 
 class ClassifiedAllocations(msgspec.Struct, kw_only=True):

@@ -9,9 +9,9 @@ from consensus.scheduler.reconciliation.rollout_pacing import (
     is_probed,
 )
 from consensus.state.cluster import ServiceRecord
-from orca.model.allocation import TERMINAL_PHASES, Allocation, AllocationStatus, Phase
-from orca.model.job_derivation import is_healthy_on_completion
-from orca.model.spec import ServiceSpec
+from orca.model.replicas.allocation import TERMINAL_PHASES, Allocation, AllocationStatus, Phase
+from orca.model.spec.job_derivation import is_healthy_on_completion
+from orca.model.spec.service import ServiceSpec
 from orca.model.units import WallMs, is_in_future
 
 

@@ -7,12 +7,12 @@ from consensus.scheduler.job_results import recorded_results
 from consensus.scheduler.reconciliation.allocation_health import has_finished, is_ready
 from consensus.scheduler.run_overlap import run_ahead_of
 from consensus.state.cluster import ClusterState, ServiceRecord
-from consensus.state.replicated_data.lookup import group_of_service
-from orca.model.allocation import DesiredStatus, Health, Phase
-from orca.model.core_api_view import RolloutState
+from consensus.state.queries.replicated_data.lookup import group_of_service
 from orca.model.ids import ServiceId, ServiceName, display_name, service_id
-from orca.model.job_derivation import DEPLOY_JOB
-from orca.model.spec import DependencyCondition, DependencySpec
+from orca.model.replicas.allocation import DesiredStatus, Health, Phase
+from orca.model.services.views import RolloutState
+from orca.model.spec.job_derivation import DEPLOY_JOB
+from orca.model.spec.service import DependencyCondition, DependencySpec
 
 
 class UnmetDependency(msgspec.Struct, frozen=True):

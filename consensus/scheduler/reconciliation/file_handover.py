@@ -5,9 +5,9 @@ from collections.abc import Collection, Iterable
 from consensus.scheduler.context import SchedulingContext
 from consensus.scheduler.reconciliation.allocation_health import is_terminal, was_ever_ready
 from consensus.state.cluster import ServiceRecord
-from consensus.state.succession import container_key
-from orca.model.allocation import Allocation, DesiredStatus
+from consensus.state.queries.services.succession import container_key
 from orca.model.ids import AllocationId, NodeId
+from orca.model.replicas.allocation import Allocation, DesiredStatus
 
 
 def yielding_replicas(

@@ -19,11 +19,11 @@ from consensus.scheduler.reconciliation.dependencies import pending_prerequisite
 from consensus.scheduler.reconciliation.reconcile import ReconcileResult
 from consensus.scheduler.reconciliation.update_order import effective_order
 from consensus.state.cluster import ClusterState, ServiceRecord
-from orca.model.allocation import TERMINAL_PHASES, Allocation, DesiredStatus
-from orca.model.core_api_view import RolloutState
 from orca.model.ids import AllocationId, NodeId
-from orca.model.node import NodeAvailability, NodeFacts
-from orca.model.rollout_settings import UpdateOrder
+from orca.model.nodes.facts import NodeAvailability, NodeFacts
+from orca.model.replicas.allocation import TERMINAL_PHASES, Allocation, DesiredStatus
+from orca.model.services.views import RolloutState
+from orca.model.spec.rollout import UpdateOrder
 
 
 def reconcile_global(situation: SchedulingContext, record: ServiceRecord) -> ReconcileResult:

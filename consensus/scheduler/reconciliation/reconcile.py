@@ -27,14 +27,14 @@ from consensus.scheduler.reconciliation.staged_rollout import Stage, desired_new
 from consensus.scheduler.reconciliation.update_order import allowed_surge, effective_order
 from consensus.scheduler.serving_revision import expected_slots, serving_revision
 from consensus.state.cluster import ClusterState, ServiceRecord
-from consensus.state.records import RevisionRecord
-from consensus.state.replicated_data.lookup import GroupRecord
-from orca.model.allocation import Allocation, AllocationStatus, Phase
-from orca.model.core_api_view import RolloutState
+from consensus.state.queries.replicated_data.lookup import GroupRecord
+from consensus.state.records.services import RevisionRecord
 from orca.model.ids import AllocationId, NodeId, ServiceId
-from orca.model.rollout_settings import UpdateOrder
-from orca.model.storage import written_volumes
+from orca.model.replicas.allocation import Allocation, AllocationStatus, Phase
+from orca.model.services.views import RolloutState
+from orca.model.spec.rollout import UpdateOrder
 from orca.model.units import WallMs
+from orca.model.volumes.storage import written_volumes
 
 
 class ReconcileResult(msgspec.Struct, frozen=True, kw_only=True):

@@ -13,10 +13,10 @@ from typing import Final
 
 from consensus.scheduler.job_results import Statuses
 from consensus.scheduler.serving_revision import Repair
-from consensus.state.records import RevisionRecord, ServiceRecord
-from orca.model.allocation import Allocation, AllocationStatus, Phase
-from orca.model.core_api_view import RolloutState
-from orca.model.spec import RuntimeKind, ServiceSpec
+from consensus.state.records.services import RevisionRecord, ServiceRecord
+from orca.model.replicas.allocation import Allocation, AllocationStatus, Phase
+from orca.model.services.views import RolloutState
+from orca.model.spec.service import RuntimeKind, ServiceSpec
 
 PROBATION_S: Final = 1.0
 """A process that exits immediately (wrong command, missing variable) does so well within this time."""

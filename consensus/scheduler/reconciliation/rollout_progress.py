@@ -13,14 +13,14 @@ from consensus.scheduler.reconciliation.rollout_pacing import is_promising
 from consensus.scheduler.reconciliation.staged_rollout import describe, desired_new_replicas, promotes_at_ms
 from consensus.state.cluster import ServiceRecord
 from consensus.state.commands import RolloutUpdate
-from consensus.state.handlers.deploy_jobs import BEFORE, is_job_awaited, job_id
-from consensus.state.update_queries import is_timed_by_update
-from orca.model.allocation import AllocationStatus, DesiredStatus, Health, Phase
-from orca.model.core_api_view import RolloutState
+from consensus.state.handlers.deploys.jobs import BEFORE, is_job_awaited, job_id
+from consensus.state.queries.updates.status import is_timed_by_update
 from orca.model.ids import display_name
-from orca.model.job_derivation import is_healthy_on_completion, is_run
-from orca.model.replication import replication_refusal
-from orca.model.spec import DependencyCondition, RestartPolicy
+from orca.model.replicas.allocation import AllocationStatus, DesiredStatus, Health, Phase
+from orca.model.replicas.replication import replication_refusal
+from orca.model.services.views import RolloutState
+from orca.model.spec.job_derivation import is_healthy_on_completion, is_run
+from orca.model.spec.service import DependencyCondition, RestartPolicy
 from orca.model.units import WallMs, format_duration, is_in_future
 
 CRASH_LOOP_RESTARTS: Final = 5

@@ -14,11 +14,11 @@ from consensus.scheduler.reconciliation.update_order import (
 )
 from consensus.scheduler.serving_revision import Repair, duplicates, expected_slots, serving_revision
 from consensus.state.cluster import ServiceRecord
-from consensus.state.records import RevisionRecord
-from orca.model.allocation import Allocation
-from orca.model.core_api_view import RolloutState
-from orca.model.rollout_settings import UpdateOrder
-from orca.model.storage import written_volumes
+from consensus.state.records.services import RevisionRecord
+from orca.model.replicas.allocation import Allocation
+from orca.model.services.views import RolloutState
+from orca.model.spec.rollout import UpdateOrder
+from orca.model.volumes.storage import written_volumes
 
 
 def repair_serving(

@@ -7,11 +7,11 @@ from typing import Final
 import msgspec
 
 from consensus.state.cluster import ServiceRecord
-from consensus.state.records import RevisionRecord
-from orca.model.allocation import Allocation
-from orca.model.core_api_view import RolloutState
+from consensus.state.records.services import RevisionRecord
 from orca.model.ids import SpecRevision, display_name
-from orca.model.rollout_settings import DeployStrategy
+from orca.model.replicas.allocation import Allocation
+from orca.model.services.views import RolloutState
+from orca.model.spec.rollout import DeployStrategy
 from orca.model.units import WallMs
 
 ALL_PERCENT: Final = 100

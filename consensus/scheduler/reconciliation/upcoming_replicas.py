@@ -8,10 +8,10 @@ from collections.abc import Sequence
 
 from consensus.scheduler.context import SchedulingContext
 from consensus.scheduler.reconciliation.update_order import is_interchangeable
-from consensus.state.records import ServiceRecord
-from orca.model.allocation import Allocation, DesiredStatus
-from orca.model.core_api_view import RolloutState
-from orca.model.spec import RuntimeKind
+from consensus.state.records.services import ServiceRecord
+from orca.model.replicas.allocation import Allocation, DesiredStatus
+from orca.model.services.views import RolloutState
+from orca.model.spec.service import RuntimeKind
 
 
 def slots_to_announce(situation: SchedulingContext, record: ServiceRecord, placed: Sequence[Allocation]) -> list[int]:

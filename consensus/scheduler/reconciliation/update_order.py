@@ -1,9 +1,9 @@
 """Decide whether two replicas of a service may run at the same time."""
 
-from orca.model.connectivity import definition_of, holds_host_resource, network_of, options_of
-from orca.model.rollout_settings import DeployStrategy, UpdateOrder
-from orca.model.spec import ServiceSpec
-from orca.model.storage import local_volumes, needs_exclusive_data, written_volumes
+from orca.model.spec.connectivity import definition_of, holds_host_resource, network_of, options_of
+from orca.model.spec.rollout import DeployStrategy, UpdateOrder
+from orca.model.spec.service import ServiceSpec
+from orca.model.volumes.storage import local_volumes, needs_exclusive_data, written_volumes
 
 
 def effective_order(spec: ServiceSpec) -> UpdateOrder:

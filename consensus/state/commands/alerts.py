@@ -1,7 +1,7 @@
 """Commands that acknowledge, resolve and silence alerts, and manage custom rules."""
 
 from consensus.state.commands.base import Change
-from orca.model.custom_alert_rule import OwnRule
+from orca.model.alerts.custom_rules import OwnRule
 from orca.model.ids import NodeId, ProjectName, ServiceId, SilenceId
 from orca.model.units import WallMs
 

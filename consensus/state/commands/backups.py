@@ -1,7 +1,7 @@
 """Commands that schedule, claim and record automatic backups."""
 
 from consensus.state.commands.base import Change, SystemCommand
-from consensus.state.repository_records import RepositorySettings, RepositoryStatus, RestoreProgress
+from consensus.state.records.backup_repository import RepositorySettings, RepositoryStatus, RestoreProgress
 from orca.model.ids import NodeId
 from orca.model.units import WallMs
 

@@ -5,7 +5,7 @@ from typing import ClassVar
 from msgspec import UNSET, UnsetType
 
 from consensus.state.commands.base import FIRST_SCHEMA, Change
-from orca.model.rebalance_view import Rebalancing
+from orca.model.nodes.rebalancing import Rebalancing
 
 
 class ChangeSettings(Change, frozen=True, kw_only=True, tag="change_settings"):

@@ -3,8 +3,8 @@
 import msgspec
 
 from consensus.state.commands.base import Change, CommandPart
+from orca.model.access.roles_and_ca_states import ApiRole, NodeRole
 from orca.model.ids import NodeId, ProjectName, SecretId, StateRevision, TokenId, WebhookId
-from orca.model.roles_and_ca_states import ApiRole, NodeRole
 from orca.model.units import WallMs
 
 
@@ -141,7 +141,7 @@ class DeleteSecrets(Change, frozen=True, kw_only=True, tag="delete_secrets"):
 
 
 class MoveSecret(Change, frozen=True, kw_only=True, tag="move_secret"):
-    """Move one of Orca's own secrets out of reach of services; see `consensus.state.own_secrets`.
+    """Move one of Orca's own secrets out of reach of services; see `consensus.state.queries.secrets.own_secrets`.
 
     `entry` names the secret and its present version, and has the value encrypted for the new ID.
     """

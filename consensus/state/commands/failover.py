@@ -1,7 +1,7 @@
 """Commands about projects whose volumes fail over. The scheduler changes their groups in its plans."""
 
 from consensus.state.commands.base import Change, SystemCommand
-from consensus.state.transfer_records import VolumeRef
+from consensus.state.records.volume_transfers import VolumeRef
 from orca.model.ids import NodeId, ProjectName
 from orca.model.units import WallMs
 

@@ -1,7 +1,7 @@
 """Commands about the tags that a project follows."""
 
 from consensus.state.commands.base import Change, SystemCommand
-from consensus.state.following_records import TagRecord
+from consensus.state.records.following import TagRecord
 from orca.model.ids import ProjectName, ServiceId
 
 

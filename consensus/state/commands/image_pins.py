@@ -2,7 +2,7 @@
 
 from consensus.state.commands.base import SystemCommand
 from orca.model.ids import ServiceId
-from orca.model.image_pin import ImagePin
+from orca.model.images.pins import ImagePin
 
 
 class PinImage(SystemCommand, frozen=True, kw_only=True, tag="pin_image"):

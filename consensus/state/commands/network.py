@@ -1,7 +1,7 @@
 """Commands about the cluster network."""
 
 from consensus.state.commands.base import SystemCommand
-from consensus.state.records import TunnelEndpoint
+from consensus.state.records.nodes import TunnelEndpoint
 from orca.model.ids import NodeId
 
 

@@ -5,9 +5,9 @@ from typing import ClassVar
 import msgspec
 
 from consensus.state.commands.base import FIRST_SCHEMA, Change, CommandStruct
-from consensus.state.records import CertificateRecord
+from consensus.state.records.nodes import CertificateRecord
 from orca.model.ids import NodeId, RequestId, TokenId
-from orca.model.node import NodeAddresses
+from orca.model.nodes.facts import NodeAddresses
 from orca.model.units import WallMs
 
 

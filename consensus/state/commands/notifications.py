@@ -3,7 +3,7 @@
 from typing import ClassVar
 
 from consensus.state.commands.base import Change, CommandPart, SystemCommand
-from orca.model.event import Severity
+from orca.model.events import Severity
 from orca.model.ids import ChannelName, NodeId, ProjectName, SecretId
 from orca.model.units import WallMs
 

@@ -2,8 +2,8 @@
 
 from consensus.state.commands.base import CommandPart, SystemCommand
 from orca.model.ids import NodeId, ProjectName
-from orca.model.preview import Allowance
-from orca.model.restore import VolumeSource
+from orca.model.previews import Allowance
+from orca.model.restores.views import VolumeSource
 from orca.model.units import WallMs
 
 

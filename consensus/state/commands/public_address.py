@@ -3,9 +3,9 @@
 import msgspec
 
 from consensus.state.commands.base import Change, SystemCommand
-from consensus.state.public_address_records import DomainStatus
+from consensus.state.records.public_address import DomainStatus
 from orca.model.ids import StateRevision
-from orca.model.public_address import DnsProvider
+from orca.model.ingress.public_address import DnsProvider
 
 
 class PutZone(Change, frozen=True, kw_only=True, tag="put_zone"):

@@ -3,9 +3,9 @@
 import msgspec
 
 from consensus.state.commands.base import Change, SystemCommand
-from consensus.state.restore_records import ServiceGoal
+from consensus.state.records.restores import ServiceGoal
 from orca.model.ids import ProjectName, ServiceId
-from orca.model.restore import RestorePhase, VolumeSource
+from orca.model.restores.views import RestorePhase, VolumeSource
 
 
 class RestoreProject(Change, frozen=True, kw_only=True, tag="restore_project"):

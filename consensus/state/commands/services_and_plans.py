@@ -8,12 +8,12 @@ from consensus.postgres.group import PostgresGroup
 from consensus.state.commands.base import FIRST_SCHEMA, Change, CommandPart, SystemCommand
 from consensus.state.commands.credentials import EncryptedEntry
 from consensus.state.commands.previews import PreviewEntry
-from consensus.state.failover_records import FailoverGroup
-from consensus.state.records import JobResult
-from orca.model.allocation import Allocation
-from orca.model.core_api_view import RolloutState
+from consensus.state.records.failover import FailoverGroup
+from consensus.state.records.services import JobResult
 from orca.model.ids import AllocationId, NodeId, ProjectName, SecretId, ServiceId, SpecRevision, StateRevision
-from orca.model.spec import ServiceSpec
+from orca.model.replicas.allocation import Allocation
+from orca.model.services.views import RolloutState
+from orca.model.spec.service import ServiceSpec
 from orca.model.units import WallMs
 
 

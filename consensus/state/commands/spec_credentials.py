@@ -4,7 +4,7 @@ from typing import Final
 
 from consensus.state.commands.base import CommandPart, SystemCommand
 from orca.model.ids import SecretId, ServiceId, SpecRevision
-from orca.model.spec import ServiceSpec
+from orca.model.spec.service import ServiceSpec
 from orca.model.units import WallMs
 
 KEY_PREFIX: Final = "@credentials/"

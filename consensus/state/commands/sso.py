@@ -1,8 +1,8 @@
 """Commands for single sign-on. None of them carries a plaintext secret."""
 
 from consensus.state.commands.base import Change
+from orca.model.access.sso import SsoRule, SsoSettings
 from orca.model.ids import TokenId
-from orca.model.sso import SsoRule, SsoSettings
 
 
 class PutSso(Change, frozen=True, kw_only=True, tag="put_sso"):
@@ -32,7 +32,7 @@ class RemoveSsoRule(Change, frozen=True, kw_only=True, tag="remove_sso_rule"):
 class SignIn(Change, frozen=True, kw_only=True, tag="sign_in"):
     """Open a session for a user whom `issuer` has authenticated. The rules decide its rights when it is applied.
 
-    `user` is their label, from which `consensus.state.sso_users` derives their name.
+    `user` is their label, from which `consensus.state.queries.access.sso_users` derives their name.
     """
 
     issuer: str

@@ -40,12 +40,13 @@ from consensus.state.handlers.results_and_validation import (
     HandlerResult,
     check_text,
 )
-from consensus.state.own_secrets import public_id
-from consensus.state.records import AuditRecord, Outcome
-from consensus.state.schema_gates import SchemaGate
+from consensus.state.queries.secrets.own_secrets import public_id
+from consensus.state.records.access import AuditRecord
+from consensus.state.records.outcome import Outcome
+from consensus.state.schema_changes import SchemaGate
 from orca.model.ids import LogIndex, ServiceId, display_name
-from orca.model.restore import VolumeSource
-from orca.model.secrets import is_internal
+from orca.model.restores.views import VolumeSource
+from orca.model.secrets.references import is_internal
 
 SUBJECTS_SHOWN: Final = 5
 TEXT_SHOWN: Final = 300

@@ -16,7 +16,7 @@ from consensus.state.handlers.results_and_validation import (
     touch,
     touch_plans,
 )
-from consensus.state.handlers.updates import abandon_updates
+from consensus.state.handlers.updates.phases import abandon_updates
 from consensus.state.schema import explain_lag
 from orca.model.ids import StateRevision
 

@@ -4,8 +4,6 @@ from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
 from consensus.state.commands.failover import FailoverCommand, RecordSetAside, SwitchProject
-from consensus.state.failover_records import EMPTIED, UNATTACHED, Deletion, FailoverGroup, FailoverPhase
-from consensus.state.former_services import former_revisions
 from consensus.state.handlers.results_and_validation import (
     NOTHING,
     CommandRejected,
@@ -13,14 +11,16 @@ from consensus.state.handlers.results_and_validation import (
     check_text,
     touch_plans,
 )
-from consensus.state.handlers.volume_cleanup import PATH_MAX, check_transfer_id
-from consensus.state.handlers.volumes import hand_over
-from consensus.state.releases import services_of
-from consensus.state.schema_gates import SchemaGate
-from consensus.state.transfer_records import Cleanup, LeftoverRecord
-from consensus.state.volume_records import VolumeLocation, VolumeRecord
+from consensus.state.handlers.volumes.cleanup import PATH_MAX, check_transfer_id
+from consensus.state.handlers.volumes.locations import hand_over
+from consensus.state.queries.restores.former_services import former_revisions
+from consensus.state.queries.services.releases import services_of
+from consensus.state.records.failover import EMPTIED, UNATTACHED, Deletion, FailoverGroup, FailoverPhase
+from consensus.state.records.volume_transfers import Cleanup, LeftoverRecord
+from consensus.state.records.volumes import VolumeLocation, VolumeRecord
+from consensus.state.schema_changes import SchemaGate
 from orca.model.ids import ProjectName, StateRevision
-from orca.model.restore import UNDO_MS
+from orca.model.restores.views import UNDO_MS
 from orca.model.units import WallMs
 
 

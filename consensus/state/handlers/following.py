@@ -8,17 +8,17 @@ from msgspec.structs import replace
 from consensus.state.cluster import ClusterState
 from consensus.state.commands.following import FollowingCommand, RecordTags, SkipImages
 from consensus.state.commands.services_and_plans import PutServices
-from consensus.state.following_queries import new_images, updater_limit
-from consensus.state.following_records import FollowedProject, RefusedImage
 from consensus.state.handlers.results_and_validation import NOTHING, TEXT_MAX, CommandRejected, HandlerResult, touch
-from consensus.state.records import ServiceRecord
-from consensus.state.releases import services_of
-from consensus.state.sso_users import token_of
-from consensus.state.update_queries import running_update
+from consensus.state.queries.access.sso_users import token_of
+from consensus.state.queries.services.releases import services_of
+from consensus.state.queries.updates.following import new_images, updater_limit
+from consensus.state.queries.updates.status import running_update
+from consensus.state.records.following import FollowedProject, RefusedImage
+from consensus.state.records.services import ServiceRecord
 from orca.model.ids import ProjectName, ServiceId, StateRevision
-from orca.model.image_pin import ImagePin, image_of, pin_of
-from orca.model.job_derivation import is_run
-from orca.model.spec import ServiceSpec
+from orca.model.images.pins import ImagePin, image_of, pin_of
+from orca.model.spec.job_derivation import is_run
+from orca.model.spec.service import ServiceSpec
 from orca.model.units import WallMs
 from orca.model.updates.progress import UpdatePhase
 

@@ -5,11 +5,11 @@ import msgspec
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import PinImage
 from consensus.state.handlers.results_and_validation import NOTHING, HandlerResult, check_text, touch_plans
-from consensus.state.handlers.volumes import settle_volumes
-from consensus.state.records import RevisionRecord
-from orca.model.allocation import DesiredStatus
+from consensus.state.handlers.volumes.locations import settle_volumes
+from consensus.state.records.services import RevisionRecord
 from orca.model.ids import StateRevision
-from orca.model.image_pin import ImagePin, pin_of, with_pin
+from orca.model.images.pins import ImagePin, pin_of, with_pin
+from orca.model.replicas.allocation import DesiredStatus
 
 
 def pin_image(state: ClusterState, at: StateRevision, command: PinImage) -> HandlerResult:

@@ -28,7 +28,7 @@ from consensus.state.handlers.results_and_validation import (
     check_text,
     touch,
 )
-from consensus.state.records import LeaseRecord
+from consensus.state.records.leases import LeaseRecord
 from orca.model.ids import LeaseEpoch, StateRevision
 from orca.model.units import Instant
 

@@ -10,16 +10,16 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from consensus.state.approvals import derived_approvals
 from consensus.state.cluster import ClusterState
-from consensus.state.handlers.volumes import settle_volumes
-from consensus.state.host_ties import choose_home
-from consensus.state.open_ports import keep_present_ports_open
-from consensus.state.preview_names import named_source
-from consensus.state.records import ApiTokenRecord, SsoUserRecord
-from consensus.state.schema_gates import SchemaGate
-from consensus.state.sso_users import OwnedRecord, owned_tables, token_of
-from orca.model.allocation import DesiredStatus
+from consensus.state.handlers.volumes.locations import settle_volumes
+from consensus.state.queries.access.preview_names import named_source
+from consensus.state.queries.access.sso_users import OwnedRecord, owned_tables, token_of
+from consensus.state.queries.ingress.approvals import derived_approvals
+from consensus.state.queries.ingress.open_ports import keep_present_ports_open
+from consensus.state.queries.services.host_ties import choose_home
+from consensus.state.records.access import ApiTokenRecord, SsoUserRecord
+from consensus.state.schema_changes import SchemaGate
+from orca.model.replicas.allocation import DesiredStatus
 from orca.model.units import WallMs
 
 _WORD: Final = re.compile(r"[a-z0-9-]+")

@@ -15,10 +15,10 @@ from consensus.state.handlers.results_and_validation import (
     check_capacity,
     touch,
 )
-from consensus.state.records import NodeRecord, TunnelEndpoint
-from consensus.state.schema_gates import SchemaGate
+from consensus.state.records.nodes import NodeRecord, TunnelEndpoint
+from consensus.state.schema_changes import SchemaGate
 from orca.model.ids import StateRevision
-from orca.model.node import Transport
+from orca.model.nodes.facts import Transport
 
 SUBNETS_MAX: Final = 64
 """Per node."""

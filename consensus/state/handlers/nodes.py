@@ -17,7 +17,8 @@ from consensus.state.commands import (
     RemoveNode,
     UndrainNode,
 )
-from consensus.state.handlers.backups import drop_backup_schedule
+from consensus.state.handlers.access.tokens import spend_join_token
+from consensus.state.handlers.backups.schedule import drop_backup_schedule
 from consensus.state.handlers.network import retire_subnets
 from consensus.state.handlers.plans import forget_removed
 from consensus.state.handlers.results_and_validation import (
@@ -31,16 +32,15 @@ from consensus.state.handlers.results_and_validation import (
     touch,
     touch_plans,
 )
-from consensus.state.handlers.tokens import spend_join_token
 from consensus.state.handlers.volume_moves import end_transfers
-from consensus.state.handlers.volumes import lose_volumes
-from consensus.state.records import CertificateRecord, DrainRecord, NodeRecord, RevokedNode
-from consensus.state.schema_gates import SchemaGate
-from consensus.state.volume_queries import volumes_on
-from orca.model.allocation import DesiredStatus
+from consensus.state.handlers.volumes.locations import lose_volumes
+from consensus.state.queries.volumes.locations import volumes_on
+from consensus.state.records.nodes import CertificateRecord, DrainRecord, NodeRecord, RevokedNode
+from consensus.state.schema_changes import SchemaGate
+from orca.model.access.roles_and_ca_states import NodeRole
 from orca.model.ids import NodeId, StateRevision
-from orca.model.node import NodeAvailability
-from orca.model.roles_and_ca_states import NodeRole
+from orca.model.nodes.facts import NodeAvailability
+from orca.model.replicas.allocation import DesiredStatus
 from orca.model.units import WallMs
 
 NODES_MAX: Final = 10_000

@@ -4,25 +4,25 @@ import msgspec
 
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import CommitPlan, RolloutUpdate
-from consensus.state.handlers.automatic_rollback import auto_rollback, settle_rollout
+from consensus.state.handlers.deploys.automatic_rollback import auto_rollback, settle_rollout
+from consensus.state.handlers.deploys.releases import with_completed_release
 from consensus.state.handlers.failover import end_failover_group, put_failover_group
 from consensus.state.handlers.postgres import dissolve_group, put_group
-from consensus.state.handlers.releases import with_completed_release
 from consensus.state.handlers.results_and_validation import NOTHING, CommandRejected, HandlerResult, touch_plans
 from consensus.state.handlers.services import promote
-from consensus.state.handlers.volumes import settle_volumes
-from consensus.state.host_ties import settle_home
-from consensus.state.records import RemovedSpec
-from consensus.state.schema_gates import SchemaGate
-from consensus.state.succession import remember_nodes
-from consensus.state.transfer_queries import barred_nodes
-from consensus.state.volume_queries import has_home_elsewhere
-from orca.model.allocation import Allocation, DesiredStatus
-from orca.model.core_api_view import RolloutState
+from consensus.state.handlers.volumes.locations import settle_volumes
+from consensus.state.queries.services.host_ties import settle_home
+from consensus.state.queries.services.succession import remember_nodes
+from consensus.state.queries.volume_transfers import barred_nodes
+from consensus.state.queries.volumes.locations import has_home_elsewhere
+from consensus.state.records.services import RemovedSpec
+from consensus.state.schema_changes import SchemaGate
 from orca.model.ids import StateRevision
-from orca.model.rebalance_view import Rebalancing
-from orca.model.storage import local_volumes
+from orca.model.nodes.rebalancing import Rebalancing
+from orca.model.replicas.allocation import Allocation, DesiredStatus
+from orca.model.services.views import RolloutState
 from orca.model.units import WallMs, is_in_future
+from orca.model.volumes.storage import local_volumes
 
 
 def apply_plan(state: ClusterState, at: StateRevision, plan: CommitPlan) -> HandlerResult:

@@ -6,12 +6,12 @@ from consensus.postgres.group import GroupPhase, PostgresGroup
 from consensus.state.cluster import ClusterState
 from consensus.state.commands.postgres import PostgresCommand, ResetReplication
 from consensus.state.handlers.results_and_validation import NOTHING, CommandRejected, HandlerResult, touch_plans
-from consensus.state.handlers.volume_cleanup import add_leftovers
-from consensus.state.replicated_data.postgres import lost_members
-from consensus.state.transfer_records import Cleanup
-from consensus.state.volume_groups import owners, reference
-from orca.model.allocation import DesiredStatus
+from consensus.state.handlers.volumes.cleanup import add_leftovers
+from consensus.state.queries.replicated_data.postgres import lost_members
+from consensus.state.queries.volumes.groups import owners, reference
+from consensus.state.records.volume_transfers import Cleanup
 from orca.model.ids import NodeId, ServiceId, StateRevision, display_name
+from orca.model.replicas.allocation import DesiredStatus
 from orca.model.units import WallMs
 
 

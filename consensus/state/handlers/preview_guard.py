@@ -6,16 +6,16 @@ from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import PutServices
-from consensus.state.handlers.restores import begin_preview
+from consensus.state.handlers.restores.phases import begin_preview
 from consensus.state.handlers.results_and_validation import CommandRejected, check_text, check_time
-from consensus.state.preview_queries import deploy_obstacle, preview_after, preview_conflict
-from consensus.state.preview_records import PreviewRecord
-from consensus.state.preview_specs import confined
-from consensus.state.volume_queries import slots_of
+from consensus.state.queries.previews.specs import confined
+from consensus.state.queries.previews.status import deploy_obstacle, preview_after, preview_conflict
+from consensus.state.queries.volumes.locations import slots_of
+from consensus.state.records.previews import PreviewRecord
 from orca.model.ids import ProjectName, display_name
-from orca.model.job_derivation import CRON_ACTOR
-from orca.model.preview import Allowance
-from orca.model.storage import volumes_of
+from orca.model.previews import Allowance
+from orca.model.spec.job_derivation import CRON_ACTOR
+from orca.model.volumes.storage import volumes_of
 
 
 def checked_previews(state: ClusterState, command: PutServices) -> dict[ProjectName, PreviewRecord]:

@@ -21,11 +21,11 @@ from consensus.state.handlers.audit import record_audit
 from consensus.state.handlers.results_and_validation import NOTHING, CommandRejected, HandlerResult, touch_plans
 from consensus.state.handlers.secrets import apply_secret
 from consensus.state.handlers.services import apply_service
-from consensus.state.handlers.volume_cleanup import apply_cleanup, check_transfer_id
-from consensus.state.preview_queries import is_in_use, secrets_in, volumes_in
-from consensus.state.schema_gates import SchemaGate
+from consensus.state.handlers.volumes.cleanup import apply_cleanup, check_transfer_id
+from consensus.state.queries.previews.status import is_in_use, secrets_in, volumes_in
+from consensus.state.schema_changes import SchemaGate
 from orca.model.ids import LogIndex, ProjectName, RequestId, StateRevision
-from orca.model.restore import RestorePhase
+from orca.model.restores.views import RestorePhase
 from orca.model.units import WallMs
 
 EXPIRY_ACTOR: Final = "expiry"

@@ -28,12 +28,12 @@ from consensus.state.handlers.results_and_validation import (
     check_text,
     touch,
 )
-from consensus.state.preview_names import owner_of
-from consensus.state.records import QuotaRecord
-from orca.model.core_api_view import RolloutState
+from consensus.state.queries.access.preview_names import owner_of
+from consensus.state.records.projects import QuotaRecord
 from orca.model.ids import ProjectName, ServiceId, StateRevision, display_name, split_service_id
-from orca.model.job_derivation import DEPLOY_JOB, is_healthy_on_completion
-from orca.model.spec import ServiceSpec
+from orca.model.services.views import RolloutState
+from orca.model.spec.job_derivation import DEPLOY_JOB, is_healthy_on_completion
+from orca.model.spec.service import ServiceSpec
 from orca.model.units import format_bytes, format_cpu
 
 QUOTAS_MAX: Final = 1_000

@@ -5,9 +5,9 @@ from typing import Final
 import msgspec
 
 from consensus.state.cluster import ClusterState
-from consensus.state.records import LeaseRecord
-from consensus.state.schema_gates import SchemaGate
-from orca.model.core_api_view import ServiceChange
+from consensus.state.records.leases import LeaseRecord
+from consensus.state.schema_changes import SchemaGate
+from orca.model.deploys.requests import ServiceChange
 from orca.model.ids import SecretId, StateRevision
 from orca.model.units import is_in_future
 

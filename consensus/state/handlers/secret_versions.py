@@ -14,18 +14,19 @@ from msgspec.structs import replace
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import Command, CommitPlan, EncryptedEntry
 from consensus.state.commands.base import Change
-from consensus.state.former_services import is_restorable
 from consensus.state.handlers.results_and_validation import CommandRejected, check_capacity, check_text
-from consensus.state.own_secrets import stored_id
-from consensus.state.records import DataKeyRecord, RevisionRecord, SecretPin, SecretRecord, ServiceRecord
-from consensus.state.schema_gates import SchemaGate
-from consensus.state.secret_pins import Pins, find_version, pins_of, present_pins, replica_pins
-from orca.model.allocation import DesiredStatus
-from orca.model.core_api_view import RolloutState
+from consensus.state.queries.restores.former_services import is_restorable
+from consensus.state.queries.secrets.own_secrets import stored_id
+from consensus.state.queries.secrets.pins import Pins, find_version, pins_of, present_pins, replica_pins
+from consensus.state.records.secrets import DataKeyRecord, SecretRecord
+from consensus.state.records.services import RevisionRecord, SecretPin, ServiceRecord
+from consensus.state.schema_changes import SchemaGate
 from orca.model.ids import SecretId, StateRevision
-from orca.model.job_derivation import is_run
-from orca.model.secrets import secrets_of, split_secret_id
+from orca.model.replicas.allocation import DesiredStatus
+from orca.model.secrets.references import secrets_of, split_secret_id
+from orca.model.services.views import RolloutState
 from orca.model.sources.variables import SECRET_SUFFIX, STORED_BYTES_MAX
+from orca.model.spec.job_derivation import is_run
 
 SECRETS_MAX: Final = 10_000
 CIPHERTEXT_BYTES_MIN: Final = 12 + 16

@@ -16,7 +16,7 @@ from consensus.state.commands import (
     SecretCommand,
     WrapDataKey,
 )
-from consensus.state.handlers.deploy_order import set_marks, subjects_of
+from consensus.state.handlers.deploys.order import set_marks, subjects_of
 from consensus.state.handlers.results_and_validation import (
     NOTHING,
     CommandRejected,
@@ -35,9 +35,10 @@ from consensus.state.handlers.secret_versions import (
     unpin,
 )
 from consensus.state.handlers.services import roll_out_secret_users
-from consensus.state.own_secrets import movable, own_id, public_id
-from consensus.state.records import DataKeyRecord, SecretPin, SecretRecord
-from consensus.state.secret_pins import users_of
+from consensus.state.queries.secrets.own_secrets import movable, own_id, public_id
+from consensus.state.queries.secrets.pins import users_of
+from consensus.state.records.secrets import DataKeyRecord, SecretRecord
+from consensus.state.records.services import SecretPin
 from orca.model.ids import NodeId, SecretId, StateRevision, display_name
 from orca.model.sources.variables import SECRET_SUFFIX
 

@@ -4,23 +4,23 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from consensus.state.backup_queries import running_restore
 from consensus.state.cluster import ClusterState
-from consensus.state.former_services import former_services_of, is_restorable
-from consensus.state.handlers.automatic_rollback import settle_rollout
-from consensus.state.handlers.deploy_jobs import jobs_of
+from consensus.state.handlers.deploys.automatic_rollback import settle_rollout
+from consensus.state.handlers.deploys.jobs import jobs_of
+from consensus.state.handlers.deploys.releases import forget_empty_project
 from consensus.state.handlers.following import forget_unfollowed
-from consensus.state.handlers.releases import forget_empty_project
-from consensus.state.handlers.volumes import release_volumes
-from consensus.state.records import RemovedSpec, ServiceRecord
-from consensus.state.restore_records import FormerService
-from consensus.state.secret_pins import pins_of
-from consensus.state.volume_records import DataSettings
-from orca.model.allocation import DesiredStatus, Phase
-from orca.model.core_api_view import ChangeAction, ServiceChange
+from consensus.state.handlers.volumes.locations import release_volumes
+from consensus.state.queries.backups import running_restore
+from consensus.state.queries.restores.former_services import former_services_of, is_restorable
+from consensus.state.queries.secrets.pins import pins_of
+from consensus.state.records.restores import FormerService
+from consensus.state.records.services import RemovedSpec, ServiceRecord
+from consensus.state.records.volumes import DataSettings
+from orca.model.deploys.requests import ChangeAction, ServiceChange
 from orca.model.ids import ProjectName, ServiceId
-from orca.model.job_derivation import is_run
-from orca.model.restore import UNDO_MS
+from orca.model.replicas.allocation import DesiredStatus, Phase
+from orca.model.restores.views import UNDO_MS
+from orca.model.spec.job_derivation import is_run
 from orca.model.units import WallMs
 
 FORMER_SERVICES_MAX: Final = 200

@@ -6,7 +6,6 @@ from typing import Final, assert_never
 import msgspec
 
 from consensus.postgres.group import GroupPhase
-from consensus.state.approvals import is_unlimited, record_approvals
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import (
     BeginMaintenance,
@@ -26,19 +25,27 @@ from consensus.state.commands import (
 )
 from consensus.state.commands.base import Change
 from consensus.state.commands.services_and_plans import RemoveServices, RollbackProject
-from consensus.state.handlers.dependent_restarts import restart_dependents
-from consensus.state.handlers.deploy_jobs import (
-    begin_jobs,
-    check_jobs,
-    retry_pre_deploy_job,
+from consensus.state.handlers.deploys.dependent_restarts import restart_dependents
+from consensus.state.handlers.deploys.jobs import begin_jobs, check_jobs, retry_pre_deploy_job
+from consensus.state.handlers.deploys.locks import check_unlocked
+from consensus.state.handlers.deploys.order import order_conflict, set_marks, subjects_of
+from consensus.state.handlers.deploys.releases import begin_releases
+from consensus.state.handlers.deploys.revisions import (
+    add_revision,
+    base_of,
+    deadline_of,
+    new_rollout,
+    next_revision,
+    set_stopped,
 )
-from consensus.state.handlers.deploy_locks import check_unlocked
-from consensus.state.handlers.deploy_order import order_conflict, set_marks, subjects_of
+from consensus.state.handlers.deploys.rollbacks import roll_back_project, roll_back_service
+from consensus.state.handlers.deploys.scaling import as_scaled, check_limits, with_replicas
+from consensus.state.handlers.deploys.spec_checks import check_routes, check_secrets, check_writers
+from consensus.state.handlers.deploys.variables import pin_variables
 from consensus.state.handlers.following import follow_deployed
 from consensus.state.handlers.postgres import dissolve_group
 from consensus.state.handlers.preview_guard import checked_previews, put_previews
 from consensus.state.handlers.quotas import check_quotas
-from consensus.state.handlers.releases import begin_releases
 from consensus.state.handlers.results_and_validation import (
     TEXT_MAX,
     CommandRejected,
@@ -47,34 +54,11 @@ from consensus.state.handlers.results_and_validation import (
     touch,
     touch_plans,
 )
-from consensus.state.handlers.revisions import (
-    add_revision,
-    base_of,
-    deadline_of,
-    new_rollout,
-    next_revision,
-    set_stopped,
-)
-from consensus.state.handlers.rollbacks import roll_back_project, roll_back_service
-from consensus.state.handlers.scaling import as_scaled, check_limits, with_replicas
 from consensus.state.handlers.secret_versions import make_present, new_versions
 from consensus.state.handlers.service_removal import remove_service
-from consensus.state.handlers.spec_checks import check_routes, check_secrets, check_writers
-from consensus.state.handlers.variables import pin_variables
-from consensus.state.host_ties import choose_home
-from consensus.state.records import (
-    MaintenanceRecord,
-    RevisionKind,
-    RevisionRecord,
-    ScalingRecord,
-    SecretPin,
-    SecretRecord,
-    ServiceRecord,
-)
-from consensus.state.releases import next_release
-from consensus.state.replicated_data.postgres import lost_members
-from consensus.state.schema_gates import SchemaGate
-from consensus.state.secret_pins import (
+from consensus.state.queries.ingress.approvals import is_unlimited, record_approvals
+from consensus.state.queries.replicated_data.postgres import lost_members
+from consensus.state.queries.secrets.pins import (
     Carried,
     Pins,
     changed_pins,
@@ -83,13 +67,26 @@ from consensus.state.secret_pins import (
     pins_of,
     replica_pins,
 )
-from consensus.state.succession import restarted_template
-from orca.model.core_api_view import ChangeAction, RolloutState, ServiceChange
+from consensus.state.queries.services.host_ties import choose_home
+from consensus.state.queries.services.releases import next_release
+from consensus.state.queries.services.succession import restarted_template
+from consensus.state.records.secrets import SecretRecord
+from consensus.state.records.services import (
+    MaintenanceRecord,
+    RevisionKind,
+    RevisionRecord,
+    ScalingRecord,
+    SecretPin,
+    ServiceRecord,
+)
+from consensus.state.schema_changes import SchemaGate
+from orca.model.deploys.requests import ChangeAction, ServiceChange
 from orca.model.ids import ProjectName, ServiceId, StateRevision, display_name
-from orca.model.job_derivation import is_run
-from orca.model.rollout_settings import DeployStrategy
-from orca.model.secrets import is_internal
-from orca.model.spec import ServiceSpec
+from orca.model.secrets.references import is_internal
+from orca.model.services.views import RolloutState
+from orca.model.spec.job_derivation import is_run
+from orca.model.spec.rollout import DeployStrategy
+from orca.model.spec.service import ServiceSpec
 from orca.model.units import WallMs
 
 REPLICAS_MAX: Final = 10_000

@@ -7,9 +7,10 @@ from consensus.state.commands import EncryptedEntry
 from consensus.state.commands.spec_credentials import AddCredentialKey, EncryptRevisions, key_secret
 from consensus.state.handlers.results_and_validation import NOTHING, HandlerResult, touch, touch_plans
 from consensus.state.handlers.secret_versions import check_entry
-from consensus.state.records import RevisionRecord, SecretRecord
+from consensus.state.records.secrets import SecretRecord
+from consensus.state.records.services import RevisionRecord
 from orca.model.ids import StateRevision, split_service_id
-from orca.model.image_pin import pin_of, with_pin
+from orca.model.images.pins import pin_of, with_pin
 
 
 def add_credential_key(state: ClusterState, at: StateRevision, command: AddCredentialKey) -> HandlerResult:

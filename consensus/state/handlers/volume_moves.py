@@ -34,18 +34,18 @@ from consensus.state.handlers.results_and_validation import (
     touch,
     touch_plans,
 )
-from consensus.state.handlers.volume_cleanup import add_leftovers, check_transfer_id
-from consensus.state.handlers.volume_standbys import check_vacant, drop_standby, require_copyable, require_standby
-from consensus.state.handlers.volumes import hand_over
-from consensus.state.schema_gates import SchemaGate
-from consensus.state.transfer_queries import BEFORE_SWITCH, active_moves, standbys_of
-from consensus.state.transfer_records import Cleanup, MoveRecord, Replica, StandbyRecord, VolumeRef
-from consensus.state.volume_groups import added_volumes, allocations_using, outermost, owners
-from consensus.state.volume_links import move_conflict
-from orca.model.allocation import DesiredStatus
+from consensus.state.handlers.volumes.cleanup import add_leftovers, check_transfer_id
+from consensus.state.handlers.volumes.file_standbys import check_vacant, drop_standby, require_copyable, require_standby
+from consensus.state.handlers.volumes.locations import hand_over
+from consensus.state.queries.volume_transfers import BEFORE_SWITCH, active_moves, standbys_of
+from consensus.state.queries.volumes.groups import added_volumes, allocations_using, outermost, owners
+from consensus.state.queries.volumes.links import move_conflict
+from consensus.state.records.volume_transfers import Cleanup, MoveRecord, Replica, StandbyRecord, VolumeRef
+from consensus.state.schema_changes import SchemaGate
 from orca.model.ids import NodeId, StateRevision
+from orca.model.replicas.allocation import DesiredStatus
 from orca.model.units import WallMs
-from orca.model.volume_view import MovePhase
+from orca.model.volumes.views import MovePhase
 
 ACTIVE_MAX: Final = 200
 FINISHED_KEPT: Final = 500

@@ -31,8 +31,6 @@ from gossip.rpc.driver import RpcClient, connect
 from gossip.rpc.external_agent.member_diff import by_name, diff_members
 from gossip.rpc.reply_codec import Stats
 from gossip.swim_and_serf_messages import Address, CoordinatePayload
-from orca.backoff import Backoff
-from orca.clock_rng_ids import Rng
 from orca.errors import (
     ForbiddenError,
     InvalidRequestError,
@@ -41,6 +39,8 @@ from orca.errors import (
     OrcaError,
     PeerProtocolError,
 )
+from orca.timing.backoff import Backoff
+from orca.timing.clock_rng_ids import Rng
 
 REFRESH_S: Final = 30.0
 """Maximum interval between member list reads, because no event reports that a member is leaving."""

@@ -11,15 +11,15 @@ from consensus.postgres.health import reports_of
 from consensus.state.commands import Command
 from consensus.state.commands.failover import SwitchProject
 from consensus.state.commands.postgres import SwitchPrimary
-from consensus.state.replicated_data.lookup import groups_failing_over
+from consensus.state.queries.replicated_data.lookup import groups_failing_over
 from node.agent.handover.policy import HandoverStep, database_step, next_leader, project_step, staying_nodes
 from node.cluster.setup import ClusterServices
-from node.core.proposer import Stamp
+from node.core.state.proposer import Stamp
 from node.feature import NodeContext
 from node.ingress.setup import Ingress
 from orca.errors import OrcaError
+from orca.model.access.roles_and_ca_states import Author
 from orca.model.ids import NodeId, ProjectName, ServiceId, display_name
-from orca.model.roles_and_ca_states import Author
 
 _log = structlog.get_logger("orca.node")
 HANDOVER_S: Final = 30.0

@@ -12,10 +12,10 @@ from consensus.scheduler.failover.status import failover_view
 from consensus.scheduler.failover.switchover import fit_successors
 from consensus.scheduler.failover.volumes import failover_projects
 from consensus.state.cluster import ClusterState
-from consensus.state.failover_records import FailoverPhase
-from consensus.state.replicated_data.postgres_status import postgres_view
+from consensus.state.queries.replicated_data.postgres_status import postgres_view
+from consensus.state.records.failover import FailoverPhase
 from orca.model.ids import NodeId, ProjectName, ServiceId
-from orca.model.node import NodeAvailability, NodeFacts
+from orca.model.nodes.facts import NodeAvailability, NodeFacts
 from orca.model.postgres import PostgresRole
 
 

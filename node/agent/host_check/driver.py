@@ -12,9 +12,9 @@ from node.feature import NodeContext
 from node.ingress.web_ports import WebPorts
 from node.network.firewall.host_rules import read_firewalls
 from node.proxy.transport.listening_sockets import ANY_IPV4, ANY_IPV6
-from orca.model.doctor import Finding, HostReport
-from orca.model.event import Severity
-from orca.model.node import NodeFacts
+from orca.model.events import Severity
+from orca.model.monitoring.doctor import Finding, HostReport
+from orca.model.nodes.facts import NodeFacts
 
 if TYPE_CHECKING:
     from node.runtime.docker import DockerRuntime

@@ -6,11 +6,11 @@ from typing import Any, Final
 
 import trio
 
-from node.core.engine_limits import CAPABILITIES, missing_capabilities, unenforced_settings
+from node.core.host.engine_limits import CAPABILITIES, missing_capabilities, unenforced_settings
 from node.runtime.docker import DockerRuntime
 from orca.errors import RuntimeUnavailableError
-from orca.model.doctor import Finding
-from orca.model.event import Severity
+from orca.model.events import Severity
+from orca.model.monitoring.doctor import Finding
 
 TRIAL_S: Final = 4.0
 """Leaves time for the rest of the node's report."""

@@ -12,9 +12,9 @@ from node.ingress.web_ports import WebPorts
 from node.network.firewall.closed_ports import HostPorts
 from node.network.firewall.host_rules import read_filter
 from orca.errors import RuntimeUnavailableError
-from orca.model.doctor import Finding
-from orca.model.event import Severity
-from orca.model.ingress import RelayedPort
+from orca.model.events import Severity
+from orca.model.monitoring.doctor import Finding
+from orca.model.spec.ingress import RelayedPort
 
 if TYPE_CHECKING:
     from node.runtime.docker import DockerRuntime

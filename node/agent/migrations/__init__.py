@@ -14,8 +14,8 @@ from node.agent.migrations.lmdb_raft_log import move_raft_log_to_file
 from node.agent.migrations.previous_logs import archive_previous_logs
 from node.store.data_directory import DataDirectory
 from node.store.lmdb_environment import Environment
-from orca.clock_rng_ids import Clock
 from orca.config import NodeConfig
+from orca.timing.clock_rng_ids import Clock
 
 
 def migrate(directory: DataDirectory, environment: Environment, config: NodeConfig, clock: Clock) -> None:

@@ -12,11 +12,11 @@ from node.runtime.log_files import Lines
 from node.workloads.log_archive.blocks import Batch, Block, Cursor, Gap, Loss, pack
 from node.workloads.log_archive.segments import Origin
 from node.workloads.log_archive.store import DIRECTORY_NAME, LogStore
-from orca.clock_rng_ids import Clock
 from orca.config import NodeConfig
 from orca.errors import UNREADABLE
 from orca.model.ids import AllocationId, ServiceId, SpecRevision
-from orca.model.spec import RuntimeKind
+from orca.model.spec.service import RuntimeKind
+from orca.timing.clock_rng_ids import Clock
 
 
 class _Header(msgspec.Struct):

@@ -22,10 +22,11 @@ from node.alerts.ask.fact_types import Facts
 from node.alerts.ask.question_parser import Question
 from node.alerts.ask.sources import sources_of
 from node.alerts.ask.topics import HISTORY, OF_ONE_SERVICE, TROUBLE, Topic
-from node.core.redaction import quotable
-from orca.model.ask_view import AnswerReply, Statement
-from orca.model.core_api_view import Observation, ServiceView
+from node.core.secrets.redaction import quotable
+from orca.model.alerts.ask import AnswerReply, Statement
 from orca.model.ids import display_name
+from orca.model.observation import Observation
+from orca.model.services.views import ServiceView
 
 STATEMENTS_MAX: Final = 16
 """The limit for each topic of a question."""

@@ -13,15 +13,15 @@ from node.alerts.ask.sources import AUDIT_RECORDS_MAX
 from node.alerts.ask.topics import ChangeKind, Topic, change_kinds_of
 from node.alerts.diagnosis.evidence import describe_revision
 from node.alerts.diagnosis.timeline import TAKEOVERS
-from node.core.event_identity import has_actor
-from orca.model.alert import AlertView
-from orca.model.ask_view import Statement
-from orca.model.core_api_view import RevisionView
-from orca.model.event import EventKind, NodeEvent
+from node.core.monitoring.event_identity import has_actor
+from orca.model.alerts.ask import Statement
+from orca.model.alerts.incident_evidence import ChangeSupport, RecentChange
+from orca.model.alerts.views import AlertView
+from orca.model.deploys.requests import RevisionView
+from orca.model.events import EventKind, NodeEvent
 from orca.model.ids import DEFAULT_PROJECT, NodeId, ServiceId
-from orca.model.incident_evidence import ChangeSupport, RecentChange
-from orca.model.job_derivation import CRON_ACTOR
-from orca.model.run_names import owner_of
+from orca.model.services.run_names import owner_of
+from orca.model.spec.job_derivation import CRON_ACTOR
 
 CHANGED_S: Final = 86_400
 CHANGES_MAX: Final = 12

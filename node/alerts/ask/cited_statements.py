@@ -5,12 +5,12 @@ from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
 from node.alerts.ask.fact_types import Facts
-from node.core.redaction import QUOTE_CHARACTERS_MAX, quotable
-from orca.model.alert import AlertRule, AlertView, EvidenceKind
-from orca.model.allocation import Phase
-from orca.model.ask_view import Citation, CitationKind, Statement
-from orca.model.event import EventKind, NodeEvent
-from orca.model.timeseries import SeriesPoint, SeriesView
+from node.core.secrets.redaction import QUOTE_CHARACTERS_MAX, quotable
+from orca.model.alerts.ask import Citation, CitationKind, Statement
+from orca.model.alerts.views import AlertRule, AlertView, EvidenceKind
+from orca.model.events import EventKind, NodeEvent
+from orca.model.monitoring.timeseries import SeriesPoint, SeriesView
+from orca.model.replicas.allocation import Phase
 from orca.model.units import WallMs, format_duration
 
 CURRENT_MS: Final = 300_000

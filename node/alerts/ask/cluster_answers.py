@@ -18,12 +18,12 @@ from node.alerts.ask.fact_types import Facts, name_of
 from node.alerts.ask.host_answers import asked_nodes, node_problems
 from node.alerts.ask.question_parser import Question
 from node.alerts.ask.topics import Topic
-from orca.model.alert import AlertRule
-from orca.model.ask_view import Statement
-from orca.model.event import Severity
-from orca.model.member_view import MemberState, MemberView
-from orca.model.node_loss_view import LossTopic, NodeLoss
-from orca.model.quorum_view import QuorumRole
+from orca.model.alerts.ask import Statement
+from orca.model.alerts.views import AlertRule
+from orca.model.events import Severity
+from orca.model.nodes.loss import LossTopic, NodeLoss
+from orca.model.nodes.members import MemberState, MemberView
+from orca.model.nodes.quorum import QuorumRole
 from orca.model.units import format_bytes, format_cpu, format_duration
 
 NODES_MAX: Final = 8

@@ -5,15 +5,15 @@ from collections.abc import Iterator
 from node.alerts.ask.cited_statements import Check, ago, check_statements, listed, reason_of, rule_statements
 from node.alerts.ask.fact_types import Facts, name_of
 from node.alerts.ask.question_parser import Question
-from node.core.redaction import quotable
-from orca.model.alert import AlertRule
-from orca.model.ask_view import Statement
-from orca.model.backup import BackupsReply
-from orca.model.core_api_view import ServiceView
-from orca.model.failover_view import FAILOVER_SETTING, FailoverState, FailoverView, failing_over
-from orca.model.run_names import owner_of
+from node.core.secrets.redaction import quotable
+from orca.model.alerts.ask import Statement
+from orca.model.alerts.views import AlertRule
+from orca.model.backups.views import BackupsReply
+from orca.model.failover.views import FAILOVER_SETTING, FailoverState, FailoverView, failing_over
+from orca.model.services.run_names import owner_of
+from orca.model.services.views import ServiceView
 from orca.model.units import format_bytes, format_duration
-from orca.model.volume_view import VolumeView
+from orca.model.volumes.views import VolumeView
 
 
 def backups(question: Question, facts: Facts) -> list[Statement]:

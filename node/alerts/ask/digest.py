@@ -14,9 +14,9 @@ from node.alerts.diagnosis.sightings import quoted
 from node.alerts.previous_occurrence import RUNS_MAX
 from node.alerts.summaries.alert_facts import NAMES_MAX, overview_of
 from node.alerts.templates import listed
-from orca.model.alert import AlertView, Overview
-from orca.model.ask_view import AlertDigest, Citation, CitationKind, Statement
-from orca.model.core_api_view import NodeSilence, Observation
+from orca.model.alerts.ask import AlertDigest, Citation, CitationKind, Statement
+from orca.model.alerts.views import AlertView, Overview
+from orca.model.observation import NodeSilence, Observation
 from orca.model.units import format_duration
 
 INCIDENTS_MAX: Final = 10

@@ -5,9 +5,9 @@ from collections.abc import Iterator
 from node.alerts.ask.cited_statements import Check, ago, check_statements, listed, reason_of, state_statement
 from node.alerts.ask.fact_types import Facts, name_of
 from node.alerts.ask.question_parser import Question
-from node.core.redaction import quotable
-from orca.model.ask_view import Statement
-from orca.model.route_view import RouteView
+from node.core.secrets.redaction import quotable
+from orca.model.alerts.ask import Statement
+from orca.model.ingress.routes import RouteView
 from orca.model.units import format_duration
 
 

@@ -8,29 +8,30 @@ import msgspec
 
 from node.alerts.ask.sources import Source
 from node.alerts.ask.topics import Topic
-from orca.model.alert import AlertRule, AlertState, AlertView
-from orca.model.backup import BackupsReply
-from orca.model.certificate_view import CertificatesReply
-from orca.model.core_api_view import NodeView, RevisionView, ServiceView
-from orca.model.doctor import DoctorReply
-from orca.model.event import NodeEvent
+from orca.model.access.api_tokens_and_audit import AuditReply
+from orca.model.alerts.notification_channels import ChannelsReply
+from orca.model.alerts.remedies import Remedy
+from orca.model.alerts.views import AlertRule, AlertState, AlertView
+from orca.model.backups.views import BackupsReply
+from orca.model.deploys.requests import RevisionView
+from orca.model.events import NodeEvent
 from orca.model.ids import NodeId, ServiceId, display_name
-from orca.model.member_view import MemberState, MemberView
-from orca.model.node_loss_view import NodeLossReply
-from orca.model.notification_channel_view import ChannelsReply
-from orca.model.placement_and_drain_view import WhyReply
-from orca.model.public_address import PublicAddressReply
-from orca.model.quorum_view import QuorumReply
+from orca.model.ingress.certificates import CertificatesReply
+from orca.model.ingress.public_address import PublicAddressReply
+from orca.model.ingress.routes import RoutesReply
+from orca.model.monitoring.doctor import DoctorReply
+from orca.model.monitoring.timeseries import SeriesView
+from orca.model.nodes.loss import NodeLossReply
+from orca.model.nodes.members import MemberState, MemberView
+from orca.model.nodes.placement import WhyReply
+from orca.model.nodes.quorum import QuorumReply
 from orca.model.references.mentions import dependencies_of
-from orca.model.remedy import Remedy
-from orca.model.route_view import RoutesReply
-from orca.model.run_names import owner_of
-from orca.model.secret_view import SecretView
-from orca.model.spec import ServiceSpec
-from orca.model.timeseries import SeriesView
-from orca.model.token_audit_view import AuditReply
+from orca.model.secrets.views import SecretView
+from orca.model.services.run_names import owner_of
+from orca.model.services.views import NodeView, ServiceView
+from orca.model.spec.service import ServiceSpec
 from orca.model.units import WallMs
-from orca.model.volume_view import VolumesReply
+from orca.model.volumes.views import VolumesReply
 
 
 class SeriesNeed(enum.Enum):

@@ -13,12 +13,12 @@ from node.alerts.ask.cited_statements import (
 )
 from node.alerts.ask.fact_types import Facts
 from node.alerts.ask.question_parser import Question
-from orca.model.alert import AlertRule
-from orca.model.ask_view import Statement
-from orca.model.core_api_view import NodeView
-from orca.model.doctor import NodeExamination, NodeReport
-from orca.model.node import NodeAvailability, RuntimeState
-from orca.model.spec import RuntimeKind
+from orca.model.alerts.ask import Statement
+from orca.model.alerts.views import AlertRule
+from orca.model.monitoring.doctor import NodeExamination, NodeReport
+from orca.model.nodes.facts import NodeAvailability, RuntimeState
+from orca.model.services.views import NodeView
+from orca.model.spec.service import RuntimeKind
 from orca.model.units import format_bytes, format_duration
 
 LOW_DISK: Final = 0.1

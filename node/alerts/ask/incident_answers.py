@@ -13,10 +13,10 @@ from node.alerts.ask.question_parser import Question
 from node.alerts.ask.topics import OF_ONE_SERVICE, ChangeKind, Topic
 from node.alerts.ask.troubleshooting import working_services
 from node.monitoring.alert_rules import SPECS
-from orca.model.alert import AlertState, AlertView
-from orca.model.ask_view import Statement
-from orca.model.incident_evidence import ChangeSupport
-from orca.model.remedy import RemedyAction
+from orca.model.alerts.ask import Statement
+from orca.model.alerts.incident_evidence import ChangeSupport
+from orca.model.alerts.remedies import RemedyAction
+from orca.model.alerts.views import AlertState, AlertView
 from orca.model.units import format_duration
 
 ALERTS_MAX: Final = 3

@@ -7,8 +7,8 @@ from node.alerts.ask.periods import Period
 from node.alerts.rule_engine import service_of
 from node.alerts.scheduled_runs import is_about_run
 from node.monitoring.alert_rules import SPECS
-from orca.model.alert import AlertRule, AlertState, AlertView
-from orca.model.event import Severity
+from orca.model.alerts.views import AlertRule, AlertState, AlertView
+from orca.model.events import Severity
 from orca.model.ids import display_name
 
 

@@ -5,11 +5,11 @@ from collections.abc import Iterator
 from node.alerts.ask.cited_statements import Check, ago, check_statements, listed, reason_of, rule_statements
 from node.alerts.ask.fact_types import Facts, name_of
 from node.alerts.ask.question_parser import Question
-from orca.model.alert import AlertRule
-from orca.model.allocation import Phase
-from orca.model.ask_view import Statement
-from orca.model.core_api_view import ServiceView
-from orca.model.run_names import owner_of
+from orca.model.alerts.ask import Statement
+from orca.model.alerts.views import AlertRule
+from orca.model.replicas.allocation import Phase
+from orca.model.services.run_names import owner_of
+from orca.model.services.views import ServiceView
 from orca.model.units import format_duration
 from orca.specs.cron_schedule import next_after
 

@@ -2,8 +2,8 @@
 
 from typing import Final, NamedTuple
 
-from orca.backup_times import format_time
 from orca.errors import InvalidRequestError
+from orca.messages.times import format_time
 from orca.model.units import format_duration
 
 HOUR_MS: Final = 3_600_000

@@ -18,9 +18,9 @@ from node.alerts.ask.job_answers import is_job, job
 from node.alerts.ask.question_parser import Question, span_text
 from node.alerts.ask.topics import Topic
 from node.alerts.ask.troubleshooting import describe_state, last_change, limits, readiness
-from node.core.redaction import quotable
-from orca.model.ask_view import Statement
-from orca.model.core_api_view import RolloutState, ServiceView
+from node.core.secrets.redaction import quotable
+from orca.model.alerts.ask import Statement
+from orca.model.services.views import RolloutState, ServiceView
 from orca.model.units import format_bytes, format_cpu, format_duration
 
 CHANGED_S: Final = 86_400

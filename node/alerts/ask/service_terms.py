@@ -5,10 +5,10 @@ from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 
-from orca.model.core_api_view import ServiceView
 from orca.model.ids import ServiceId
-from orca.model.job_derivation import is_run
-from orca.model.spec import ContainerImage, ServiceSpec
+from orca.model.services.views import ServiceView
+from orca.model.spec.job_derivation import is_run
+from orca.model.spec.service import ContainerImage, ServiceSpec
 
 
 class _Product(NamedTuple):

@@ -4,10 +4,10 @@ from typing import Final
 
 from node.alerts.ask.cited_statements import listed, state_statement
 from node.alerts.ask.fact_types import Facts, name_of
-from node.core.redaction import quotable
-from orca.model.ask_view import Statement
+from node.core.secrets.redaction import quotable
+from orca.model.alerts.ask import Statement
 from orca.model.references.mentions import dependencies_of
-from orca.model.spec import ContainerImage, ServiceSpec
+from orca.model.spec.service import ContainerImage, ServiceSpec
 from orca.model.units import format_bytes, format_cpu
 
 SIBLINGS_MAX: Final = 200

@@ -6,11 +6,11 @@ from collections.abc import Collection, Mapping, Sequence
 import msgspec
 
 from node.alerts.ask.service_terms import DESCRIPTIONS, described_services
-from orca.model.core_api_view import ServiceView
 from orca.model.ids import AllocationId, NodeId, SecretId, ServiceId, display_name, split_service_id
 from orca.model.references.mentions import dependencies_of
-from orca.model.run_names import owner_of
-from orca.model.spec import MountKind, ServiceSpec
+from orca.model.services.run_names import owner_of
+from orca.model.services.views import ServiceView
+from orca.model.spec.service import MountKind, ServiceSpec
 
 
 class KnownNames(msgspec.Struct, frozen=True, kw_only=True):

@@ -25,14 +25,14 @@ from node.alerts.ask.job_answers import failed_jobs, is_job, job
 from node.alerts.ask.question_parser import Question, span_text
 from node.alerts.ask.topics import Topic
 from node.alerts.rule_engine import service_of
-from node.core.redaction import quotable
-from orca.model.alert import AlertRule
-from orca.model.allocation import Phase
-from orca.model.ask_view import Statement
-from orca.model.core_api_view import AllocationView, RolloutState, ServiceView
-from orca.model.event import EventKind
+from node.core.secrets.redaction import quotable
+from orca.model.alerts.ask import Statement
+from orca.model.alerts.views import AlertRule
+from orca.model.events import EventKind
 from orca.model.ids import ServiceId
-from orca.model.member_view import MemberState
+from orca.model.nodes.members import MemberState
+from orca.model.replicas.allocation import Phase
+from orca.model.services.views import AllocationView, RolloutState, ServiceView
 from orca.model.units import format_bytes, format_cpu, format_duration
 
 SPAN_S: Final = 3600

@@ -12,9 +12,9 @@ from msgspec.structs import replace
 from node.alerts.diagnosis.log_analysis import ERROR_WEIGHT, Line, is_exception
 from node.alerts.diagnosis.observations import SLOW_RULES, Observation
 from node.alerts.diagnosis.server_limits import server_limit
-from orca.model.alert import CauseKind
+from orca.model.alerts.views import CauseKind
 from orca.model.references.mentions import addresses_in, dependencies_of, is_server_of, serves, service_named
-from orca.model.spec import ContainerImage, ServiceSpec
+from orca.model.spec.service import ContainerImage, ServiceSpec
 
 _K = CauseKind
 OF_CLIENT: Final = frozenset({_K.AUTHENTICATION, _K.SCHEMA_MISMATCH, _K.CONNECTION_LIMIT, _K.INVALID_CONFIG})

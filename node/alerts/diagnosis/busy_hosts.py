@@ -8,9 +8,9 @@ import trio
 
 from node.api.caller import Caller
 from node.api.query_param_types import SeriesOf, SeriesQuery
-from orca.model.core_api_view import ServiceView
 from orca.model.ids import NodeId
-from orca.model.timeseries import SeriesReply
+from orca.model.monitoring.timeseries import SeriesReply
+from orca.model.services.views import ServiceView
 
 SATURATED_SHARE: Final = 0.9
 _LAST_MINUTE: Final = SeriesQuery(since_s=60, points=6, of=SeriesOf.NODES, figure=("node_cpu_share",))

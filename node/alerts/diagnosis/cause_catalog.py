@@ -9,7 +9,7 @@ from typing import Final
 
 import msgspec
 
-from orca.model.alert import CauseKind
+from orca.model.alerts.views import CauseKind
 
 
 class OutputCause(msgspec.Struct, frozen=True, kw_only=True):

@@ -8,7 +8,7 @@ import msgspec
 
 from node.alerts.diagnosis.cause_catalog import OutputCause
 from node.alerts.diagnosis.log_analysis import ERROR_WEIGHT, NEW_WARNING_WEIGHT, SUSPECT_WEIGHT, Line
-from orca.model.alert import CauseKind, PossibleCause
+from orca.model.alerts.views import CauseKind, PossibleCause
 
 CAUSES_MAX: Final = 2
 

@@ -27,16 +27,17 @@ from node.alerts.diagnosis.observations import AFTERMATH_MS, REQUEST_RULES, SLOW
 from node.alerts.diagnosis.result import CONNECTION_ERRORS, Diagnosis, Project
 from node.alerts.diagnosis.timeline import TAKEOVERS
 from node.alerts.log_message import is_message, message_of
-from node.core.redaction import quotable
+from node.core.secrets.redaction import quotable
 from node.monitoring.timeseries.handovers import Handover
-from orca.model.alert import AlertRule, CauseKind, Evidence, EvidenceKind, PossibleCause
-from orca.model.core_api_view import FieldChange, RevisionView, RolloutState
+from orca.model.alerts.incident_evidence import ChangeSupport, RecentChange
+from orca.model.alerts.remedies import CauseFix
+from orca.model.alerts.views import AlertRule, CauseKind, Evidence, EvidenceKind, PossibleCause
+from orca.model.deploys.requests import FieldChange, RevisionView
 from orca.model.ids import ServiceId, SpecRevision, display_name
-from orca.model.incident_evidence import ChangeSupport, RecentChange
 from orca.model.references.mentions import is_server_of
-from orca.model.remedy import CauseFix
-from orca.model.run_names import owner_of
-from orca.model.storage import volumes_of, written_volumes
+from orca.model.services.run_names import owner_of
+from orca.model.services.views import RolloutState
+from orca.model.volumes.storage import volumes_of, written_volumes
 
 CHANGES_MAX: Final = 20
 SKEW_MS: Final = 2_000

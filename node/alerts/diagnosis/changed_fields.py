@@ -4,10 +4,10 @@ import re
 from collections.abc import Iterable
 from typing import Final
 
-from node.core.credential_masking import MASK
-from node.core.redaction import QUOTE_CHARACTERS_MAX, READ_CHARACTERS_MAX, Redact, quotable
-from orca.model.alert import AlertRule, CauseKind
-from orca.model.core_api_view import FieldChange, RevisionView
+from node.core.secrets.credential_masking import MASK
+from node.core.secrets.redaction import QUOTE_CHARACTERS_MAX, READ_CHARACTERS_MAX, Redact, quotable
+from orca.model.alerts.views import AlertRule, CauseKind
+from orca.model.deploys.requests import FieldChange, RevisionView
 from orca.model.references.mentions import addresses_in
 
 SHORT_VALUE_CHARACTERS: Final = 60

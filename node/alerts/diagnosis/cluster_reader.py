@@ -4,21 +4,21 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass
 
 from consensus.state.cluster import ClusterState
-from consensus.state.host_ties import home_of
-from consensus.state.volume_queries import data_nodes, slots_of
+from consensus.state.queries.services.host_ties import home_of
+from consensus.state.queries.volumes.locations import data_nodes, slots_of
 from node.alerts.diagnosis.host_faults import HostState
 from node.alerts.diagnosis.observations import SecretChange
-from node.app_data.outage_recovery import recovery_advice
+from node.app_data.failover.outage_recovery import recovery_advice
 from node.workloads.stale_status import known_nodes, mark_services
-from orca.model.connectivity import network_id
-from orca.model.core_api_view import ServiceView
 from orca.model.ids import NodeId, ServiceId
-from orca.model.job_derivation import is_run
-from orca.model.member_view import MemberView
-from orca.model.node import NodeFacts
-from orca.model.secrets import find_secret, secrets_of
-from orca.model.spec import RuntimeKind, ServiceSpec
-from orca.model.storage import local_volumes
+from orca.model.nodes.facts import NodeFacts
+from orca.model.nodes.members import MemberView
+from orca.model.secrets.references import find_secret, secrets_of
+from orca.model.services.views import ServiceView
+from orca.model.spec.connectivity import network_id
+from orca.model.spec.job_derivation import is_run
+from orca.model.spec.service import RuntimeKind, ServiceSpec
+from orca.model.volumes.storage import local_volumes
 
 
 @dataclass(frozen=True)

@@ -8,7 +8,7 @@ from typing import Final
 import msgspec
 import trio
 
-from consensus.state.releases import suggested_rollback
+from consensus.state.queries.services.releases import suggested_rollback
 from node.alerts.diagnosis.busy_hosts import BusyHosts, ReadSeries
 from node.alerts.diagnosis.cluster_reader import ClusterReader
 from node.alerts.diagnosis.evidence import RECENT_MS
@@ -36,17 +36,18 @@ from node.alerts.scheduled_runs import is_about_run
 from node.alerts.service_interfaces import ServiceReads
 from node.api.caller import Caller
 from node.api.query_param_types import LogsQuery, StatsQuery
-from node.core.redaction import quotable
+from node.core.secrets.redaction import quotable
 from node.workloads.cluster_logs_exec import ClusterReplicas
 from orca.errors import NotFoundError, OrcaError
-from orca.model.alert import AlertRule, AlertView
-from orca.model.core_api_view import LogRecord, RolloutState, ServiceView, StatsView
-from orca.model.event import NodeEvent
-from orca.model.failover_view import FailoverView
+from orca.model.access.roles_and_ca_states import ApiRole
+from orca.model.alerts.views import AlertRule, AlertView
+from orca.model.events import NodeEvent
+from orca.model.failover.views import FailoverView
 from orca.model.ids import AllocationId, ProjectName, ServiceId
+from orca.model.monitoring.views import LogRecord, StatsView
 from orca.model.references.mentions import dependencies_of, hosts_in
-from orca.model.roles_and_ca_states import ApiRole
-from orca.model.spec import ServiceSpec
+from orca.model.services.views import RolloutState, ServiceView
+from orca.model.spec.service import ServiceSpec
 
 READ_S: Final = 3.0
 """Timeout for all reads of one `observe`; partial results are used."""

@@ -9,7 +9,7 @@ from node.cluster.replication.blob_sharing import BlobSharing
 from node.store.blobs import BlobStore
 from orca.errors import OrcaError
 from orca.model.ids import BlobDigest
-from orca.model.spec import ServiceSpec
+from orca.model.spec.service import ServiceSpec
 
 FILES_MAX: Final = 4
 READ_BYTES_MAX: Final = 32 * 1024

@@ -16,10 +16,10 @@ from node.alerts.diagnosis.replica_causes import listener_causes
 from node.alerts.diagnosis.result import CONNECTION_ERRORS, SERVER_FAULTS, Diagnosis, Project, own_diagnosis
 from node.alerts.diagnosis.server_limits import ServerLimit, server_limit
 from node.alerts.possible_causes import observed
-from orca.model.alert import AlertRule, CauseKind, PossibleCause
+from orca.model.alerts.remedies import CauseFix, RemedyAction
+from orca.model.alerts.views import AlertRule, CauseKind, PossibleCause
 from orca.model.ids import ServiceName, display_name, service_id
 from orca.model.references.mentions import addresses_in, is_server_of, serves, service_named
-from orca.model.remedy import CauseFix, RemedyAction
 
 _K = CauseKind
 _OF_SERVER: Final = re.compile(

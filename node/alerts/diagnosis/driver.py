@@ -7,7 +7,7 @@ from typing import Final
 import trio
 from msgspec.structs import replace
 
-from consensus.state.update_queries import is_shut
+from consensus.state.queries.updates.status import is_shut
 from node.alerts.diagnosis.collector import Collector
 from node.alerts.diagnosis.during_updates import is_part_of_update, undo_advice
 from node.alerts.diagnosis.headline import alert_headline, service_headline
@@ -30,7 +30,7 @@ from node.alerts.diagnosis.root_cause import diagnose
 from node.alerts.diagnosis.timeline import timeline_of
 from node.alerts.log_message import message_of
 from node.alerts.service_interfaces import ServiceReads
-from orca.model.alert import (
+from orca.model.alerts.views import (
     AlertState,
     AlertSummary,
     AlertView,
@@ -39,9 +39,9 @@ from orca.model.alert import (
     EvidenceKind,
     SummaryAuthor,
 )
-from orca.model.core_api_view import Observation as ObservedAt
-from orca.model.event import EventKind, NodeEvent
+from orca.model.events import EventKind, NodeEvent
 from orca.model.ids import ProjectName, ServiceId, display_name, split_service_id
+from orca.model.observation import Observation as ObservedAt
 
 RECOVERIES_MAX: Final = 3
 """The number of services whose recovery one summary spells out."""

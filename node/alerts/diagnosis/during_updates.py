@@ -1,10 +1,10 @@
 """What updates mean for alerts. No I/O."""
 
 from consensus.state.cluster import ClusterState
-from consensus.state.update_queries import is_rehearsal
+from consensus.state.queries.updates.status import is_rehearsal
 from node.alerts.diagnosis.incident_grouping import is_diagnosable
-from orca.backup_times import format_time
-from orca.model.alert import AlertRule, AlertView
+from orca.messages.times import format_time
+from orca.model.alerts.views import AlertRule, AlertView
 from orca.model.ids import split_service_id
 from orca.model.updates.progress import UpdatePhase
 

@@ -9,11 +9,11 @@ from node.alerts.diagnosis.observations import Observation
 from node.alerts.diagnosis.result import Project
 from node.alerts.diagnosis.timeline import TAKEOVERS, describe_action
 from node.alerts.templates import listed, without_marks
-from node.core.redaction import quotable_actor
-from orca.model.event import EventKind
+from node.core.secrets.redaction import quotable_actor
+from orca.model.alerts.incident_evidence import ChangeSupport, RecentChange
+from orca.model.events import EventKind
 from orca.model.ids import display_name
-from orca.model.incident_evidence import ChangeSupport, RecentChange
-from orca.model.run_names import owner_of
+from orca.model.services.run_names import owner_of
 from orca.model.units import format_duration
 
 CHANGES_MAX: Final = 4

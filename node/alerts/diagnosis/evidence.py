@@ -5,13 +5,13 @@ from typing import Final
 
 from node.alerts.diagnosis.changed_fields import describe_field, is_inert
 from node.alerts.diagnosis.observations import Observation, SecretChange
-from node.core.event_identity import failure_reason
-from node.core.redaction import quotable, quotable_actor
-from orca.model.alert import CauseKind, Evidence, EvidenceKind
-from orca.model.core_api_view import RevisionView
-from orca.model.event import EventKind
-from orca.model.failure_hints import split_hint
-from orca.model.spec import ContainerImage, MountKind
+from node.core.monitoring.event_identity import failure_reason
+from node.core.secrets.redaction import quotable, quotable_actor
+from orca.model.alerts.views import CauseKind, Evidence, EvidenceKind
+from orca.model.deploys.requests import RevisionView
+from orca.model.events import EventKind
+from orca.model.replicas.failure_hints import split_hint
+from orca.model.spec.service import ContainerImage, MountKind
 from orca.model.units import format_bytes, format_cpu
 
 RECENT_MS: Final = 600_000

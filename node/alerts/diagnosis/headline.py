@@ -14,9 +14,9 @@ from node.alerts.diagnosis.sightings import quoted
 from node.alerts.templates import listed
 from node.monitoring.alert_rules import SPECS
 from node.monitoring.alert_rules.spec import SubjectKind
-from orca.model.alert import AlertRule, AlertView, CauseKind, PossibleCause
+from orca.model.alerts.remedies import RemedyAction
+from orca.model.alerts.views import AlertRule, AlertView, CauseKind, PossibleCause
 from orca.model.ids import ServiceId, display_name
-from orca.model.remedy import RemedyAction
 
 _ADVICE: Final = {
     CauseKind.CPU_LIMIT: "Raise the CPU limit or add replicas",

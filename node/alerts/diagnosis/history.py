@@ -9,9 +9,9 @@ import structlog
 import trio
 from msgspec.structs import replace
 
-from node.core.wakeup import Wakeup
-from orca.atomic_files import replace_file
-from orca.model.alert import AlertState, AlertView, CauseKind
+from node.core.tasks.wakeup import Wakeup
+from orca.host.atomic_files import replace_file
+from orca.model.alerts.views import AlertState, AlertView, CauseKind
 from orca.model.ids import ProjectName
 
 FILE_NAME: Final = "diagnoses.json"

@@ -5,8 +5,8 @@ from typing import Final
 
 from node.alerts.diagnosis.host_faults import HostFault
 from node.alerts.diagnosis.observations import Observation
-from orca.model.alert import AlertRule, CauseKind
-from orca.model.spec import RuntimeKind
+from orca.model.alerts.views import AlertRule, CauseKind
+from orca.model.spec.service import RuntimeKind
 
 LEAD_MS: Final = 30_000
 """Services may fail this long before the fault is detected."""

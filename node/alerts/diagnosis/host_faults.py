@@ -9,8 +9,8 @@ import msgspec
 from node.alerts.possible_causes import observed
 from node.monitoring.alert_rules import SPECS
 from node.monitoring.alert_rules.cluster import TUNNEL_DOWN, TUNNEL_UNDERSIZED
-from orca.model.alert import AlertView, CauseKind, PossibleCause
-from orca.model.event import EventKind, NodeEvent
+from orca.model.alerts.views import AlertView, CauseKind, PossibleCause
+from orca.model.events import EventKind, NodeEvent
 from orca.model.ids import NodeId
 
 PROBED_MS: Final = 10_000

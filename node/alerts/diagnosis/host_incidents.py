@@ -13,8 +13,8 @@ from node.alerts.possible_causes import observed
 from node.alerts.templates import listed
 from node.monitoring.alert_rules import SPECS
 from node.monitoring.alert_rules.spec import SubjectKind
-from orca.model.alert import AlertRule, AlertState, AlertView, CauseKind, Evidence, EvidenceKind
-from orca.model.event import Severity
+from orca.model.alerts.views import AlertRule, AlertState, AlertView, CauseKind, Evidence, EvidenceKind
+from orca.model.events import Severity
 from orca.model.ids import ServiceId, display_name
 
 CONSEQUENCE_MS: Final = 900_000

@@ -10,8 +10,8 @@ from node.alerts.log_message import message_of, stable_text
 from node.alerts.possible_causes import CAUSES_MAX
 from node.alerts.rule_engine import service_of
 from node.monitoring.alert_rules import RULES
-from orca.model.alert import AlertRule, AlertState, AlertView, CauseKind, PossibleCause
-from orca.model.event import Severity
+from orca.model.alerts.views import AlertRule, AlertState, AlertView, CauseKind, PossibleCause
+from orca.model.events import Severity
 from orca.model.ids import ServiceId, display_name
 
 FAILURE_RULES: Final = tuple(one.rule for one in RULES if one.symptom)

@@ -18,8 +18,8 @@ import msgspec
 from node.alerts.diagnosis.cause_catalog import CATALOG, OutputCause
 from node.alerts.diagnosis.structured_logs import plain_line
 from node.alerts.log_message import is_message
-from node.core.redaction import READ_CHARACTERS_MAX, quotable
-from orca.model.alert import CauseKind
+from node.core.secrets.redaction import READ_CHARACTERS_MAX, quotable
+from orca.model.alerts.views import CauseKind
 
 LINES_MAX: Final = 300
 """Only the newest lines are examined."""

@@ -5,8 +5,8 @@ from typing import Final
 
 from node.alerts.diagnosis.observations import Observation
 from node.monitoring.alert_rules.services import ERROR_STREAK
-from orca.model.alert import AlertRule, AlertView
-from orca.model.event import EventKind, NodeEvent
+from orca.model.alerts.views import AlertRule, AlertView
+from orca.model.events import EventKind, NodeEvent
 from orca.model.ids import AllocationId
 
 STREAK_MS: Final = 8_000

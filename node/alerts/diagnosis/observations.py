@@ -6,15 +6,17 @@ from typing import Final
 import msgspec
 
 from node.alerts.diagnosis.log_analysis import Line
-from node.core.event_identity import OOM_KILL, failure_reason
-from orca.model.alert import AlertRule
-from orca.model.core_api_view import RevisionView, ServiceView, StatsView
-from orca.model.event import EventKind, NodeEvent
-from orca.model.failover_view import FailoverView
+from node.core.monitoring.event_identity import OOM_KILL, failure_reason
+from orca.model.alerts.remedies import CauseFix
+from orca.model.alerts.views import AlertRule
+from orca.model.deploys.requests import RevisionView
+from orca.model.events import EventKind, NodeEvent
+from orca.model.failover.views import FailoverView
 from orca.model.ids import NodeId, ServiceId, SpecRevision, display_name
-from orca.model.listener import Listener, noted_listeners
-from orca.model.remedy import CauseFix
-from orca.model.spec import ServiceSpec
+from orca.model.monitoring.views import StatsView
+from orca.model.replicas.listener import Listener, noted_listeners
+from orca.model.services.views import ServiceView
+from orca.model.spec.service import ServiceSpec
 
 FAILURES_MAX: Final = 20
 _PENDING: Final = frozenset({EventKind.ALLOCATION_START_FAILED, EventKind.ALLOCATION_UNHEALTHY})

@@ -6,9 +6,9 @@ from typing import Final
 
 from node.alerts.diagnosis.observations import STARVED_RULES, Observation
 from node.alerts.possible_causes import exit_code_causes, observed, start_error_causes
-from node.core.event_identity import OOM_KILL, failure_reason, is_out_of_memory
-from orca.model.alert import AlertRule, CauseKind, PossibleCause
-from orca.model.event import EventKind, NodeEvent
+from node.core.monitoring.event_identity import OOM_KILL, failure_reason, is_out_of_memory
+from orca.model.alerts.views import AlertRule, CauseKind, PossibleCause
+from orca.model.events import EventKind, NodeEvent
 from orca.model.units import format_bytes, format_cpu
 
 _NEAR: Final = 0.9

@@ -5,9 +5,9 @@ from typing import Final
 from node.alerts.diagnosis.observations import Observation
 from node.alerts.diagnosis.result import Diagnosis
 from node.alerts.possible_causes import observed
-from node.core.redaction import quotable
-from orca.model.alert import AlertRule, CauseKind, Evidence, EvidenceKind
-from orca.model.failover import HoldDelay
+from node.core.secrets.redaction import quotable
+from orca.model.alerts.views import AlertRule, CauseKind, Evidence, EvidenceKind
+from orca.model.failover.reports import HoldDelay
 
 _SYMPTOMS: Final = frozenset({AlertRule.ERROR_SURGE, AlertRule.SLOW_ANSWERS})
 

@@ -10,11 +10,11 @@ from node.alerts.diagnosis.evidence import evidence_of, full_mount
 from node.alerts.diagnosis.host_faults import HostFault
 from node.alerts.diagnosis.observations import Observation
 from node.monitoring.timeseries.handovers import RequestTimes
-from orca.model.alert import CauseKind, Evidence, PossibleCause
-from orca.model.event import NodeEvent
+from orca.model.alerts.incident_evidence import RecentChange
+from orca.model.alerts.views import CauseKind, Evidence, PossibleCause
+from orca.model.events import NodeEvent
 from orca.model.ids import ServiceId, ServiceName
-from orca.model.incident_evidence import RecentChange
-from orca.model.spec import ServiceSpec
+from orca.model.spec.service import ServiceSpec
 
 _K = CauseKind
 CONNECTION_ERRORS: Final = frozenset({_K.DEPENDENCY_UNREACHABLE, _K.UNKNOWN_HOST, _K.TIMEOUT})

@@ -26,10 +26,10 @@ from node.alerts.diagnosis.result import CONNECTION_ERRORS, Diagnosis, Project, 
 from node.alerts.diagnosis.server_limits import server_limit
 from node.alerts.diagnosis.sightings import quoted_lines, sightings_of
 from node.alerts.possible_causes import observed, usual_causes
-from node.core.redaction import quotable
-from orca.model.alert import AlertRule, CauseKind, Evidence, EvidenceKind, PossibleCause
+from node.core.secrets.redaction import quotable
+from orca.model.alerts.remedies import CauseFix, RemedyAction
+from orca.model.alerts.views import AlertRule, CauseKind, Evidence, EvidenceKind, PossibleCause
 from orca.model.ids import ServiceId
-from orca.model.remedy import CauseFix, RemedyAction
 
 CHAIN_MAX: Final = 6
 LAST_LINES: Final = 3

@@ -5,7 +5,7 @@ from typing import Final
 
 import msgspec
 
-from orca.model.alert import CauseKind
+from orca.model.alerts.views import CauseKind
 
 
 class ServerLimit(msgspec.Struct, frozen=True):

@@ -9,10 +9,10 @@ from node.alerts.diagnosis.observations import SLOW_RULES, Observation
 from node.alerts.diagnosis.result import Diagnosis
 from node.alerts.log_message import is_message, message_of, stable_text
 from node.alerts.templates import listed, without_marks
-from node.core.event_identity import failure_reason
-from node.core.redaction import quotable
-from orca.model.alert import AlertRule
-from orca.model.event import EventKind
+from node.core.monitoring.event_identity import failure_reason
+from node.core.secrets.redaction import quotable
+from orca.model.alerts.views import AlertRule
+from orca.model.events import EventKind
 
 QUOTES_MAX: Final = 2
 QUOTE_CHARACTERS_MAX: Final = 200

@@ -8,12 +8,12 @@ from node.alerts.diagnosis.host_faults import HostFault
 from node.alerts.diagnosis.observations import Observation
 from node.alerts.rule_engine import raises, service_of
 from node.alerts.scheduled_runs import is_about_run, schedule_of
-from node.core.redaction import quotable_actor
+from node.core.secrets.redaction import quotable_actor
 from node.monitoring.alert_rules import SPECS
-from orca.model.alert import AlertView, CauseKind, TimelineEntry
-from orca.model.event import EventKind, NodeEvent
+from orca.model.alerts.views import AlertView, CauseKind, TimelineEntry
+from orca.model.events import EventKind, NodeEvent
 from orca.model.ids import ServiceId, display_name
-from orca.model.run_names import owner_of
+from orca.model.services.run_names import owner_of
 from orca.model.units import WallMs
 
 ENTRIES_MAX: Final = 12

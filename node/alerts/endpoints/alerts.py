@@ -14,14 +14,15 @@ from node.api.caller import Caller
 from node.api.permissions import DEPLOYER, VIEWER, Permission, Scope
 from node.api.query_param_types import AlertsQuery, EndQuery, ProjectQuery, RemediesQuery
 from node.api.routing import CHANGE_ERRORS, WRITE_ERRORS, Call, NoBody, NoQuery, route
-from node.core.state_freshness import StateReader
+from node.core.state.freshness import StateReader
 from orca.errors import (
     ConflictError,
     ForbiddenError,
     InvalidRequestError,
     NotFoundError,
 )
-from orca.model.alert import (
+from orca.model.alerts.remedies import RemediesReply
+from orca.model.alerts.views import (
     AcknowledgeRequest,
     AlertsReply,
     AlertState,
@@ -33,7 +34,6 @@ from orca.model.alert import (
     SilenceView,
 )
 from orca.model.ids import ServiceId, SilenceId, split_service_id
-from orca.model.remedy import RemediesReply
 
 _NAMED_MAX: Final = 10
 _route: Final = partial(route, tag="alerts")

@@ -10,7 +10,7 @@ from orca.errors import (
     ForbiddenError,
     NotFoundError,
 )
-from orca.model.alert import AlertCausesReply, DiagnosisReply
+from orca.model.alerts.views import AlertCausesReply, DiagnosisReply
 from orca.model.ids import ProjectName, ServiceName, service_id
 
 

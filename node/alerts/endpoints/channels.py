@@ -4,27 +4,27 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final
 
-from consensus.state.own_secrets import stored_id
+from consensus.state.queries.secrets.own_secrets import stored_id
 from node.alerts.notifications.channel_management import ChannelService
 from node.api.permissions import ADMIN, VIEWER, Permission, Scope
 from node.api.query_param_types import EndQuery
 from node.api.routing import CHANGE_ERRORS, Call, NoBody, NoQuery, route
 from node.cluster.endpoints.secrets import forward_to_member
 from node.cluster.secrets import SecretControl
-from node.core.proposer import Proposer
+from node.core.state.proposer import Proposer
 from orca.errors import (
     InvalidRequestError,
     NotDeliveredError,
     NotFoundError,
 )
-from orca.model.ids import ChannelName, RequestId, SecretId
-from orca.model.notification_channel_view import (
+from orca.model.alerts.notification_channels import (
     CHANNEL_NAME,
     ChannelRequest,
     ChannelsReply,
     ChannelTestReply,
     channel_secret,
 )
+from orca.model.ids import ChannelName, RequestId, SecretId
 from orca.specs.cron_schedule import daily_schedule
 
 _route: Final = partial(route, tag="alerts", variables={"channel": "Channel name"})

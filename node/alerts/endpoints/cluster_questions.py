@@ -35,7 +35,7 @@ from node.api.routing import Call, NoBody, route
 from node.cluster.membership import Membership
 from node.cluster.node_admin_and_placement import NodeAdmin
 from node.cluster.replication.quorum_api_operations import Quorum
-from node.core.redaction import READ_CHARACTERS_MAX, quotable
+from node.core.secrets.redaction import READ_CHARACTERS_MAX, quotable
 from node.monitoring.timeseries.queries import SeriesQueries
 from node.workloads.cluster_logs_exec import ClusterReplicas
 from node.workloads.stale_status import seen_by
@@ -46,13 +46,16 @@ from orca.errors import (
     NotFoundError,
     OrcaError,
 )
-from orca.model.ask_view import AlertDigest, AnswerReply
-from orca.model.core_api_view import EventsReply, NodeSilence, RevisionView, ServiceView
-from orca.model.event import EventKind
+from orca.model.alerts.ask import AlertDigest, AnswerReply
+from orca.model.deploys.requests import RevisionView
+from orca.model.events import EventKind
 from orca.model.ids import ServiceId
-from orca.model.placement_and_drain_view import WhyReply
-from orca.model.run_names import owner_of
-from orca.model.timeseries import SeriesView
+from orca.model.monitoring.timeseries import SeriesView
+from orca.model.monitoring.views import EventsReply
+from orca.model.nodes.placement import WhyReply
+from orca.model.observation import NodeSilence
+from orca.model.services.run_names import owner_of
+from orca.model.services.views import ServiceView
 
 POINTS: Final = 60
 MODEL_TIMEOUT_S: Final = 150.0

@@ -12,7 +12,7 @@ from orca.errors import (
     ConflictError,
     InvalidRequestError,
 )
-from orca.model.custom_alert_rule import OwnRulesReply, OwnRulesRequest
+from orca.model.alerts.custom_rules import OwnRulesReply, OwnRulesRequest
 
 _route: Final = partial(route, tag="alerts")
 

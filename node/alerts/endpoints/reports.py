@@ -15,8 +15,8 @@ from node.api.routing import Call, NoBody, route
 from node.api.streaming_responses import KEEP_ALIVE_S, NDJSON, lines_response
 from orca.errors import ForbiddenError, NotFoundError, OrcaError
 from orca.http import StreamResponse
-from orca.model.alert import AlertProse
-from orca.model.incident_report import AccountUpdate, IncidentReport
+from orca.model.alerts.incident_report import AccountUpdate, IncidentReport
+from orca.model.alerts.views import AlertProse
 
 
 @dataclass(frozen=True)

@@ -11,7 +11,7 @@ import msgspec
 import trio
 
 from node.alerts.local_model.driver import LocalModel
-from node.core.clock_and_ids import SystemClock
+from node.core.clock.real_clock import SystemClock
 from orca.config import AiSection
 
 

@@ -17,11 +17,11 @@ import trio
 
 from node.alerts.local_model.messages import LINE_BYTES_MAX, Answer, Completion, LoadRequest
 from node.alerts.local_model.restart_backoff import RestartBackoff
-from orca.child_processes import helper_process
-from orca.clock_rng_ids import Clock, Rng
 from orca.config import AiSection
 from orca.errors import NotAvailableError
-from orca.model.doctor import ModelReport
+from orca.host.child_processes import helper_process
+from orca.model.monitoring.doctor import ModelReport
+from orca.timing.clock_rng_ids import Clock, Rng
 from orca.weights.memory import allowed_bytes, host_memory_bytes
 from orca.weights.model_paths import find_model
 

@@ -2,9 +2,9 @@
 
 from typing import Final
 
-from orca.backoff import Backoff
-from orca.clock_rng_ids import Rng
 from orca.model.units import Instant
+from orca.timing.backoff import Backoff
+from orca.timing.clock_rng_ids import Rng
 
 FIRST_S: Final = 1.0
 _RESTART: Final = Backoff(first_s=FIRST_S, max_s=300.0, jitter=(0.9, 1.1))

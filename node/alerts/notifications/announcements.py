@@ -9,11 +9,11 @@ from typing import Final
 from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
-from consensus.state.handlers.notifications import ENTRIES_MAX
-from consensus.state.records import ChannelRecord, NotificationState, notification_key
+from consensus.state.handlers.alerts.notifications import ENTRIES_MAX
+from consensus.state.records.alerts import ChannelRecord, NotificationState, notification_key
 from node.alerts.notifications.delivery_policy import ANNOUNCEMENT_PREFIX, Notification, is_claimed_by_other
-from node.core.announcement import Announcement
-from orca.model.event import Severity
+from node.core.alerts.announcement import Announcement
+from orca.model.events import Severity
 from orca.model.ids import NodeId
 from orca.model.units import WallMs
 

@@ -2,9 +2,9 @@
 
 from typing import Final
 
-from orca.backoff import Backoff
-from orca.clock_rng_ids import Rng
 from orca.model.units import Instant
+from orca.timing.backoff import Backoff
+from orca.timing.clock_rng_ids import Rng
 
 INTERVAL_S: Final = 10.0
 """The minimum time between messages to a channel. Notifications in between are batched."""

@@ -4,17 +4,17 @@ from collections.abc import Callable
 
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import PutChannel, RemoveChannel
-from consensus.state.own_secrets import public_id
-from consensus.state.records import ChannelRecord
+from consensus.state.queries.secrets.own_secrets import public_id
+from consensus.state.records.alerts import ChannelRecord
 from node.alerts.notifications.delivery_policy import notified_alerts
 from node.alerts.notifications.sender import send_message
 from node.alerts.notifications.templates import test_message
-from node.core.proposer import Proposer
-from node.core.state_freshness import StateReader
+from node.core.state.freshness import StateReader
+from node.core.state.proposer import Proposer
 from orca.errors import NotAvailableError, NotFoundError
+from orca.model.access.roles_and_ca_states import Author
+from orca.model.alerts.notification_channels import ChannelRequest, ChannelsReply, ChannelTestReply, ChannelView
 from orca.model.ids import ChannelName, NodeId, RequestId, SecretId
-from orca.model.notification_channel_view import ChannelRequest, ChannelsReply, ChannelTestReply, ChannelView
-from orca.model.roles_and_ca_states import Author
 
 
 class ChannelService:

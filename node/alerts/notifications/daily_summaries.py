@@ -8,19 +8,19 @@ import structlog
 import trio
 from msgspec.structs import replace
 
-from consensus.state.records import ChannelRecord, notification_key
+from consensus.state.records.alerts import ChannelRecord, notification_key
 from node.alerts.ask.periods import DAY_MS
 from node.alerts.diagnosis.collector import INTERNAL_VIEWER
 from node.alerts.notifications.delivery_policy import ANNOUNCEMENT_PREFIX
 from node.alerts.notifications.driver import RaftReplica
 from node.alerts.notifications.templates import describe_overview
-from node.core.announcement import Announcement
-from orca.clock_rng_ids import Clock
+from node.core.alerts.announcement import Announcement
 from orca.errors import OrcaError
-from orca.model.ask_view import AlertDigest
+from orca.model.access.roles_and_ca_states import ApiRole
+from orca.model.alerts.ask import AlertDigest
 from orca.model.ids import ChannelName
-from orca.model.roles_and_ca_states import ApiRole
 from orca.specs.cron_schedule import daily_schedule, latest_until, zone_of
+from orca.timing.clock_rng_ids import Clock
 
 INTERVAL_S: Final = 30.0
 _log = structlog.get_logger("orca.notices")

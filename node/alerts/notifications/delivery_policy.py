@@ -5,11 +5,11 @@ from typing import Final
 
 import msgspec
 
-from consensus.state.handlers.notifications import ENTRIES_MAX, is_fresh
-from consensus.state.records import ChannelRecord, NotificationRecord, NotificationState
+from consensus.state.handlers.alerts.notifications import ENTRIES_MAX, is_fresh
+from consensus.state.records.alerts import ChannelRecord, NotificationRecord, NotificationState
 from node.alerts.diagnosis.impact.assessment import harm_of
-from orca.model.alert import AlertState, AlertView
-from orca.model.event import Severity
+from orca.model.alerts.views import AlertState, AlertView
+from orca.model.events import Severity
 from orca.model.ids import ChannelName, NodeId, split_service_id
 from orca.model.units import Instant, WallMs
 

@@ -10,7 +10,7 @@ import trio
 
 from consensus.state.cluster import ClusterState, Outcome
 from consensus.state.commands import ClaimNotifications, Command, NotificationEntry, SettleNotifications
-from consensus.state.records import ChannelRecord, NotificationState, notification_key
+from consensus.state.records.alerts import ChannelRecord, NotificationState, notification_key
 from node.alerts.acknowledgements import resolutions, with_operator_actions
 from node.alerts.diagnosis.host_incidents import is_quorum_loss
 from node.alerts.notifications.announcements import RecentAnnouncements
@@ -30,17 +30,17 @@ from node.alerts.notifications.templates import Message, format_announcement, fo
 from node.alerts.notifications.update_policy import ChannelKnowledge, is_gathering
 from node.alerts.operator_actions import AlertService
 from node.alerts.rule_engine import evaluate_with_deadline
-from node.core.announcement import Announcement
-from node.core.proposer import raise_if_rejected
-from node.core.wakeup import Wakeup
-from orca.clock_rng_ids import Clock, Rng
+from node.core.alerts.announcement import Announcement
+from node.core.state.proposer import raise_if_rejected
+from node.core.tasks.wakeup import Wakeup
 from orca.errors import OrcaError
-from orca.model.alert import AlertState, AlertView, Overview
-from orca.model.event import EventKind, NodeEvent, Severity
+from orca.model.alerts.views import AlertState, AlertView, Overview
+from orca.model.events import EventKind, NodeEvent, Severity
 from orca.model.ids import ChannelName, NodeId, ProjectName, SecretId
-from orca.model.member_view import MemberView
-from orca.model.quorum_view import QuorumReply
+from orca.model.nodes.members import MemberView
+from orca.model.nodes.quorum import QuorumReply
 from orca.model.units import Instant
+from orca.timing.clock_rng_ids import Clock, Rng
 
 PAUSE_S: Final = 0.25
 """The minimum pause between evaluations. It is also `PAUSE_TIMES` the last one's duration, to bound CPU use."""

@@ -4,10 +4,10 @@ from collections.abc import Iterable, Sequence
 from typing import Final
 
 from node.alerts.rule_engine import cases_of
-from orca.model.alert import AlertRule
-from orca.model.event import EventKind, NodeEvent
+from orca.model.alerts.views import AlertRule
+from orca.model.events import EventKind, NodeEvent
 from orca.model.ids import NodeId
-from orca.model.member_view import MemberView
+from orca.model.nodes.members import MemberView
 
 RETURN_MS: Final = 60_000
 """The time that a node that is back gets to withdraw its reports itself."""

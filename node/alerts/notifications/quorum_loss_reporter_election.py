@@ -3,12 +3,12 @@
 from collections.abc import Iterable, Mapping
 from typing import Final
 
-from consensus.state.records import NodeRecord
+from consensus.state.records.nodes import NodeRecord
 from node.alerts.diagnosis.host_incidents import is_quorum_loss
 from node.cluster.replication.voter_candidates import may_vote
-from orca.model.alert import AlertRule, AlertView
+from orca.model.alerts.views import AlertRule, AlertView
 from orca.model.ids import NodeId
-from orca.model.quorum_view import QuorumReply, QuorumRole
+from orca.model.nodes.quorum import QuorumReply, QuorumRole
 from orca.model.units import Instant
 
 QUORUM_ALERT: Final = f"{AlertRule.QUORUM_AT_RISK.value}:cluster"

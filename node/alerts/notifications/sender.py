@@ -6,10 +6,10 @@ import msgspec
 
 from node.alerts.notifications.sender_process_protocol import SendRequest, SendResult
 from node.alerts.notifications.templates import Message
-from node.core.redaction import quotable
-from orca.child_processes import last_line, run_program
+from node.core.secrets.redaction import quotable
 from orca.errors import UNREADABLE, NotAvailableError, NotDeliveredError
-from orca.host_trust import library_command
+from orca.host.child_processes import last_line, run_program
+from orca.host.host_trust import library_command
 
 SEND_S: Final = 30.0
 """The child process is killed if it has not responded within this time."""

@@ -8,9 +8,9 @@ import msgspec
 
 from node.alerts.notifications.delivery_policy import Notification
 from node.alerts.previous_occurrence import describe_occurrence
-from orca.model.alert import AlertView, Overview
-from orca.model.event import Severity
-from orca.model.troubleshooting import troubleshooting_link
+from orca.model.alerts.troubleshooting import troubleshooting_link
+from orca.model.alerts.views import AlertView, Overview
+from orca.model.events import Severity
 from orca.model.units import format_duration
 
 LINES_MAX: Final = 40

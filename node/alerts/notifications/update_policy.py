@@ -9,8 +9,8 @@ from dataclasses import dataclass
 from typing import Final
 
 from node.monitoring.alert_rules import SPECS
-from orca.model.alert import AlertRule, AlertState, AlertView, CauseKind
-from orca.model.event import Severity
+from orca.model.alerts.views import AlertRule, AlertState, AlertView, CauseKind
+from orca.model.events import Severity
 from orca.model.ids import ServiceId
 
 GROUP_WAIT_MS: Final = 20_000

@@ -9,12 +9,13 @@ from msgspec.structs import replace
 from node.alerts.diagnosis.changed_fields import describe_field, fields_of
 from node.alerts.diagnosis.evidence import log_evidence
 from node.alerts.report.notable_lines import BEFORE_MS, message_key
-from node.core.redaction import READ_CHARACTERS_MAX, Redact, quotable
-from orca.model.alert import AlertView, Evidence, EvidenceKind
-from orca.model.core_api_view import LogRecord, RevisionView
+from node.core.secrets.redaction import READ_CHARACTERS_MAX, Redact, quotable
+from orca.model.alerts.incident_evidence import ChangeSupport, ReportItem, ReportSection
+from orca.model.alerts.incident_report import IncidentReport
+from orca.model.alerts.views import AlertView, Evidence, EvidenceKind
+from orca.model.deploys.requests import RevisionView
 from orca.model.ids import ServiceId, display_name
-from orca.model.incident_evidence import ChangeSupport, ReportItem, ReportSection
-from orca.model.incident_report import IncidentReport
+from orca.model.monitoring.views import LogRecord
 from orca.model.units import WallMs
 
 REVISIONS_MAX: Final = 3

@@ -10,11 +10,11 @@ from msgspec.structs import replace
 from node.alerts.report.notable_lines import BEFORE_MS
 from node.api.caller import Caller
 from node.api.query_param_types import LogsQuery
-from node.core.redaction import quotable
+from node.core.secrets.redaction import quotable
 from node.workloads.cluster_logs_exec import ClusterReplicas
 from orca.errors import OrcaError
-from orca.model.core_api_view import LogRecord
 from orca.model.ids import ServiceId, display_name
+from orca.model.monitoring.views import LogRecord
 
 LOG_TAIL: Final = 200
 ATTEMPTS_MAX: Final = 2

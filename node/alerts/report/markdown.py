@@ -4,9 +4,9 @@ import re
 from datetime import UTC, datetime
 from itertools import groupby
 
-from orca.model.alert import PossibleCause
-from orca.model.incident_evidence import ReportItem
-from orca.model.incident_report import IncidentReport
+from orca.model.alerts.incident_evidence import ReportItem
+from orca.model.alerts.incident_report import IncidentReport
+from orca.model.alerts.views import PossibleCause
 
 
 def markdown_of(report: IncidentReport) -> str:

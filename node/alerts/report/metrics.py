@@ -4,7 +4,7 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from orca.model.ids import display_name
-from orca.model.timeseries import SeriesView
+from orca.model.monitoring.timeseries import SeriesView
 from orca.model.units import format_bytes
 
 DETECTION_S: Final = 60

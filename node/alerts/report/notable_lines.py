@@ -7,8 +7,9 @@ from node.alerts.diagnosis.log_analysis import informative_lines, is_aftermath, 
 from node.alerts.diagnosis.log_window import SLOW_MS, STARTUP_MS, STREAK_MS
 from node.alerts.diagnosis.structured_logs import plain_line
 from node.alerts.log_message import is_message, message_of, stable_text
-from node.core.redaction import quotable
-from orca.model.core_api_view import RevisionView, ServiceView
+from node.core.secrets.redaction import quotable
+from orca.model.deploys.requests import RevisionView
+from orca.model.services.views import ServiceView
 
 BEFORE_MS: Final = 600_000
 """A report covers this much time before the alert."""

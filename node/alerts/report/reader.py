@@ -19,15 +19,16 @@ from node.alerts.scheduled_runs import is_about_run
 from node.alerts.service_interfaces import ServiceReads
 from node.api.caller import Caller
 from node.api.query_param_types import SeriesOf, SeriesQuery
-from node.core.redaction import READ_CHARACTERS_MAX, Redact, quotable, without_secrets
+from node.core.secrets.redaction import READ_CHARACTERS_MAX, Redact, quotable, without_secrets
 from node.monitoring.timeseries.queries import SeriesQueries
 from node.workloads.cluster_logs_exec import ClusterReplicas
 from orca.errors import NotFoundError, OrcaError
-from orca.model.alert import AlertCausesReply, AlertRule, AlertView
-from orca.model.core_api_view import LogRecord, RevisionView
+from orca.model.alerts.incident_evidence import ChangeSupport
+from orca.model.alerts.incident_report import IncidentReport
+from orca.model.alerts.views import AlertCausesReply, AlertRule, AlertView
+from orca.model.deploys.requests import RevisionView
 from orca.model.ids import ServiceId, split_service_id
-from orca.model.incident_evidence import ChangeSupport
-from orca.model.incident_report import IncidentReport
+from orca.model.monitoring.views import LogRecord
 from orca.model.references.mentions import dependencies_of
 
 READ_S: Final = 4.0

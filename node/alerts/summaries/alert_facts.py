@@ -8,9 +8,9 @@ from typing import Final
 
 from node.alerts.diagnosis.headline import opening_of
 from node.alerts.templates import listed
-from orca.model.alert import AlertView, Overview
+from orca.model.alerts.incident_evidence import ChangeSupport
+from orca.model.alerts.views import AlertView, Overview
 from orca.model.ids import display_name
-from orca.model.incident_evidence import ChangeSupport
 
 ALERTS_MAX: Final = 6
 NAMES_MAX: Final = 20

@@ -5,7 +5,7 @@ from typing import Final
 
 import msgspec
 
-from node.core.redaction import REDACTED
+from node.core.secrets.redaction import REDACTED
 from orca.errors import UNREADABLE
 
 CHARACTERS_MAX: Final = 400

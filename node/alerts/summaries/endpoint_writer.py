@@ -20,7 +20,7 @@ from orca.client.stream_parser import SseParser
 from orca.client.tls import tls_connector
 from orca.config import SummarySection
 from orca.errors import InvalidRequestError, NotAvailableError, PeerProtocolError
-from orca.host_trust import client_context
+from orca.host.host_trust import client_context
 from orca.http import Connect, HttpClient, HttpStream, tcp_connector
 from orca.text import read_text_file
 from orca.version import VERSION

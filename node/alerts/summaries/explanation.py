@@ -6,8 +6,8 @@ from typing import Final
 import msgspec
 
 from node.alerts.summaries.fact_check import sentences_of
-from orca.model.incident_evidence import ReportSection
-from orca.model.incident_report import IncidentReport
+from orca.model.alerts.incident_evidence import ReportSection
+from orca.model.alerts.incident_report import IncidentReport
 
 EVIDENCE_CHARACTERS_MAX: Final = 6000
 SENTENCES_MAX: Final = 3

@@ -10,9 +10,9 @@ from msgspec.structs import replace
 
 from node.alerts.summaries.alert_facts import alert_fact
 from node.alerts.summaries.status_note import StatusNote
-from node.core.wakeup import Wakeup
+from node.core.tasks.wakeup import Wakeup
 from orca.errors import OrcaError
-from orca.model.alert import AlertProse, AlertView, Overview
+from orca.model.alerts.views import AlertProse, AlertView, Overview
 
 KEPT_MAX: Final = 256
 QUEUED_MAX: Final = 16

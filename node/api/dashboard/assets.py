@@ -10,8 +10,8 @@ from typing import Final, NamedTuple
 from node.api.dashboard.manual import manual_policy, read_manual_file
 from orca.errors import NotAvailableError, NotFoundError
 from orca.http import Response
-from orca.model.alert import AlertRule
-from orca.model.troubleshooting import troubleshooting_link
+from orca.model.alerts.troubleshooting import troubleshooting_link
+from orca.model.alerts.views import AlertRule
 
 
 class Library(NamedTuple):

@@ -12,8 +12,8 @@ from node.api.permissions import PUBLIC, VIEWER, Permission, Scope
 from node.api.routing import Call, IgnoredQuery, NoBody, NoQuery, route
 from orca.errors import InvalidRequestError, NotAvailableError, NotFoundError
 from orca.http import Request, Response
-from orca.model.session_view import LoginCodeReply, SessionReply
-from orca.model.sso import DASHBOARD_REDIRECT_PATH
+from orca.model.access.sessions import LoginCodeReply, SessionReply
+from orca.model.access.sso import DASHBOARD_REDIRECT_PATH
 
 _route: Final = partial(route, tag="dashboard")
 _file_route: Final = partial(

@@ -5,7 +5,7 @@ from ipaddress import IPv4Network, IPv6Network, ip_address
 from typing import Final
 
 from node.api.browser_guard import is_local_name, split_host
-from node.core.client_address import origin_of, plain_address
+from node.core.ingress.client_address import origin_of, plain_address
 from orca.http import Request
 
 _PROXY_HEADER_PREFIXES: Final = ("forwarded", "x-forwarded", "x-original-", "via")

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from node.api.local_access.client_socket import ClientSocket
 from node.api.local_access.policy import Exposure, Process, ProcessKind, infer_process
 from node.api.local_access.process_sockets import exposure_of
-from node.core.system_calls import create_memory_file
+from node.core.host.system_calls import create_memory_file
 
 _MARKER_NAME: Final = "orca-node"
 _MARKER_FD: Final = 1000

@@ -13,12 +13,12 @@ from node.app_data.backups.job_catalog import all_jobs, file_jobs, left_out
 from node.app_data.backups.repository.views import repository_view
 from node.app_data.backups.schedule import overdue_s
 from node.app_data.backups.thread_streams import stream_from_thread
-from node.core.proposer import Proposer
-from node.core.state_freshness import StateReader
+from node.core.state.freshness import StateReader
+from node.core.state.proposer import Proposer
 from orca.errors import ConflictError
-from orca.model.backup import BackupsReply, BackupView, RecoveryKeyRequest, SavedVolumeView
+from orca.model.access.roles_and_ca_states import Author
+from orca.model.backups.views import BackupsReply, BackupView, RecoveryKeyRequest, SavedVolumeView
 from orca.model.ids import NodeId
-from orca.model.roles_and_ca_states import Author
 from orca.model.units import Bytes
 
 
@@ -67,7 +67,7 @@ class BackupManager:
 
     async def use_key(self, request: RecoveryKeyRequest, *, by: Author) -> BackupsReply:
         """Encrypt future backups to a new recovery key. Raises InvalidRequestError for an invalid recipient."""
-        from orca.backup import check_recipient
+        from orca.backups import check_recipient
 
         check_recipient(request.recipient)
         state = self._proposer.state

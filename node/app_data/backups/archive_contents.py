@@ -7,17 +7,17 @@ import msgspec
 
 from consensus.state.cluster import FrozenState, ServiceRecord
 from consensus.state.commands.spec_credentials import KEY_PREFIX
-from consensus.state.own_secrets import public_id
+from consensus.state.queries.secrets.own_secrets import public_id
 from consensus.state.snapshot import encode_snapshot
-from orca.model.backup import BACKUP_FORMAT, BackupContents, BackupNode, BackupService
+from orca.model.backups.views import BACKUP_FORMAT, BackupContents, BackupNode, BackupService
 from orca.model.ids import BlobDigest, ClusterId, LogIndex
-from orca.model.spec import ContainerImage
-from orca.model.storage import pinned_volumes
+from orca.model.spec.service import ContainerImage
 from orca.model.units import WallMs
+from orca.model.volumes.storage import pinned_volumes
 from orca.version import VERSION
 
 if TYPE_CHECKING:
-    from orca.backup import Sink
+    from orca.backups import Sink
 
 
 class SnapshotInfo(msgspec.Struct, frozen=True, kw_only=True):
@@ -47,7 +47,7 @@ class PreparedBackup(msgspec.Struct, frozen=True, kw_only=True):
 
 def write(prepared: PreparedBackup, sink: Sink) -> None:
     """Write the encrypted archive to `sink`. Blocks about 1 s per 100 MB. Raises OSError and errors of `sink`."""
-    from orca.backup import Backup, write_backup
+    from orca.backups import Backup, write_backup
 
     backup = Backup(about=describe(prepared), data_keys=prepared.data_keys, state=encode_snapshot(prepared.state))
     write_backup(sink, prepared.state.settings.backup_recipient, backup, prepared.contents)

@@ -9,11 +9,11 @@ from node.app_data.backups.archive_contents import PreparedBackup, SnapshotInfo
 from node.cluster.pki.data_keys import DataKeys
 from node.cluster.pki.setup import StartupTrust
 from node.cluster.replication.blob_sharing import BlobSharing
-from node.core.service_lookup import referenced_blobs
+from node.core.services.lookup import referenced_blobs
 from node.store.blobs import BlobStore
-from orca.clock_rng_ids import Clock
 from orca.errors import ConflictError, NotAvailableError
 from orca.model.ids import BlobDigest
+from orca.timing.clock_rng_ids import Clock
 
 _log = structlog.get_logger("orca.backup")
 

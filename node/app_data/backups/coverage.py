@@ -4,19 +4,19 @@ from collections.abc import Iterable, Iterator
 from fnmatch import fnmatchcase
 from typing import NamedTuple
 
-from consensus.state.backup_queries import is_standby_copy, item_name
 from consensus.state.cluster import ClusterState, ServiceRecord
-from consensus.state.preview_queries import is_withheld
-from consensus.state.volume_records import VolumeRecord
+from consensus.state.queries.backups import is_standby_copy, item_name
+from consensus.state.queries.previews.status import is_withheld
+from consensus.state.records.volumes import VolumeRecord
 from node.runtime.bind_source_inspection import has_contents
-from orca.model.allocation import DesiredStatus
-from orca.model.core_api_view import RolloutState
 from orca.model.ids import NodeId, ServiceId, display_name
-from orca.model.image_pin import pin_of
-from orca.model.job_derivation import is_run
-from orca.model.preview import Allowance
-from orca.model.spec import RuntimeKind, ServiceSpec
-from orca.model.storage import Volume, volume_label, volumes_of, written_volumes
+from orca.model.images.pins import pin_of
+from orca.model.previews import Allowance
+from orca.model.replicas.allocation import DesiredStatus
+from orca.model.services.views import RolloutState
+from orca.model.spec.job_derivation import is_run
+from orca.model.spec.service import RuntimeKind, ServiceSpec
+from orca.model.volumes.storage import Volume, volume_label, volumes_of, written_volumes
 
 
 class Mount(NamedTuple):

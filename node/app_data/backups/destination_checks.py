@@ -11,10 +11,10 @@ from typing import Final
 import trio
 
 from consensus.state.cluster import ClusterState
-from orca.model.backup import BackupSection
-from orca.model.doctor import Finding
-from orca.model.event import Severity
-from orca.repository_address import parse_repository
+from orca.backups.repository_address import parse_repository
+from orca.model.backups.views import BackupSection
+from orca.model.events import Severity
+from orca.model.monitoring.doctor import Finding
 
 USE_REPOSITORY: Final = "store them elsewhere: `orca backup repository s3:HOST/BUCKET`"
 _CHECK_S: Final = 10.0

@@ -13,9 +13,9 @@ from node.app_data.backups.repository.runner import RepositoryRunner
 from node.app_data.backups.repository.views import repository_problems
 from node.app_data.backups.scheduler import Destination
 from orca.errors import OrcaError
-from orca.model.doctor import Finding
-from orca.model.event import Severity
+from orca.model.events import Severity
 from orca.model.ids import NodeId
+from orca.model.monitoring.doctor import Finding
 
 _RESPONSE_S: Final = 18.0
 

@@ -18,11 +18,11 @@ from node.app_data.backups.schedule import RETRY_MS, Job, retry_delay_ms
 from node.app_data.backups.scheduler import POLL_S, QUICK_POLL_S
 from node.app_data.backups.thread_streams import unwrap_single_exception
 from node.cluster.pki.data_keys import DataKeys
-from node.core.proposer import Proposer
+from node.core.state.proposer import Proposer
 from orca.errors import ConflictError, NotAvailableError, OrcaError
-from orca.model.backup import BackupSection
-from orca.model.doctor import Finding
-from orca.model.event import EventKind, Severity
+from orca.model.backups.views import BackupSection
+from orca.model.events import EventKind, Severity
+from orca.model.monitoring.doctor import Finding
 from orca.model.units import format_bytes
 
 RENEW_S: Final = 60.0

@@ -11,10 +11,10 @@ import structlog
 import trio
 
 from node.app_data.backups.thread_streams import unwrap_single_exception
-from orca.child_processes import helper_process, kill_group, last_line
 from orca.client.backups import write_atomically
 from orca.errors import NotAvailableError
-from orca.model.backup import BackupSection
+from orca.host.child_processes import helper_process, kill_group, last_line
+from orca.model.backups.views import BackupSection
 
 _log = structlog.get_logger("orca.backup")
 _STDERR_BYTES: Final = 2_000

@@ -3,11 +3,11 @@
 from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
-from consensus.state.records import SavedVolume
-from consensus.state.repository_records import RepositoryRecord
+from consensus.state.records.backup_repository import RepositoryRecord
+from consensus.state.records.backups import SavedVolume
 from node.app_data.backups.coverage import coverage
 from node.app_data.backups.schedule import Job
-from orca.model.core_api_view import RolloutState
+from orca.model.services.views import RolloutState
 
 
 def all_jobs(state: ClusterState) -> list[Job]:

@@ -7,7 +7,7 @@ from typing import Final
 
 from node.app_data.backups.tar_summary import Database, TarSummary, printable, shown_path
 from node.runtime.volume_tar_validation import FILES
-from orca.backup_times import format_time
+from orca.messages.times import format_time
 
 _NAMES_MAX: Final = 5
 _REDIS_DIRECTORY: Final = "/data"

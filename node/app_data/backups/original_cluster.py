@@ -9,17 +9,17 @@ import structlog
 import trio
 
 from consensus.state.cluster import ClusterState
-from consensus.state.records import NodeRecord
+from consensus.state.records.nodes import NodeRecord
 from node.app_data.backups.repository.bootstrap import RepositorySource
 from node.app_data.backups.repository.read_only import ReadOnlyRestic
 from node.cluster.pki.cluster_ca import certified_key, identity_in, is_signed_by, load_certificate
-from node.core.listen_addresses import split_host_port
+from node.core.network.listen_addresses import split_host_port
 from node.mesh.credentials_interface import JOIN_ALPN, client_context
 from node.mesh.tls_socket import connect
-from orca.clock_rng_ids import Clock
 from orca.config import GossipBackend, NodeConfig
 from orca.errors import ConflictError, InvalidConfigError, OrcaError, RuntimeUnavailableError
 from orca.model.ids import ClusterId
+from orca.timing.clock_rng_ids import Clock
 
 _log = structlog.get_logger("orca.backup")
 PROBE_S: Final = 3.0

@@ -22,10 +22,10 @@ from node.app_data.backups.volume_reader import BaseBackupReader, SnapshotReader
 from node.runtime.interface import ExecRequest, ExecSession
 from node.runtime.volume_place import VolumePlace
 from orca.errors import InstanceNotFoundError, RuntimeFailedError
-from orca.model.allocation import Allocation
 from orca.model.ids import AllocationId
-from orca.model.spec import RuntimeKind, ServiceSpec
-from orca.model.storage import volumes_of
+from orca.model.replicas.allocation import Allocation
+from orca.model.spec.service import RuntimeKind, ServiceSpec
+from orca.model.volumes.storage import volumes_of
 
 type Exec = Callable[[AllocationId, ExecRequest], AbstractAsyncContextManager[ExecSession]]
 

@@ -4,12 +4,12 @@ from collections.abc import AsyncGenerator, AsyncIterator
 from dataclasses import dataclass
 
 from consensus.state.commands.postgres import ResetReplication
-from consensus.state.replicated_data.lookup import replicating_service
-from consensus.state.replicated_data.postgres import lost_members
-from node.core.proposer import Log, raise_if_rejected
-from orca.clock_rng_ids import Clock
+from consensus.state.queries.replicated_data.lookup import replicating_service
+from consensus.state.queries.replicated_data.postgres import lost_members
+from node.core.state.proposer import Log, raise_if_rejected
 from orca.errors import ConflictError
 from orca.model.ids import NodeId, RequestId, ServiceId, display_name
+from orca.timing.clock_rng_ids import Clock
 
 
 @dataclass(frozen=True)

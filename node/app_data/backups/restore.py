@@ -27,15 +27,15 @@ from node.store.lmdb_environment import Environment
 from node.store.node_identity import adopt_identity, begin_restore, end_restore, read_identity, restored_from
 from node.store.raft_log_store import FileLogStore
 from node.store.transaction import WriteView
-from orca.backup import Backup, read_backup
-from orca.clock_rng_ids import Clock, IdSource
+from orca.backups import Backup, read_backup
+from orca.backups.repository_address import parse_repository
 from orca.config import NodeConfig
 from orca.errors import ConflictError, InvalidRequestError
-from orca.model.backup import RestoreOptions
-from orca.model.drill import TAKE_OVER_HINT, take_over_question
+from orca.model.backups.drill import TAKE_OVER_HINT, take_over_question
+from orca.model.backups.views import RestoreOptions
 from orca.model.ids import BlobDigest, Term
-from orca.model.image_pin import image_of, pin_of
-from orca.repository_address import parse_repository
+from orca.model.images.pins import image_of, pin_of
+from orca.timing.clock_rng_ids import Clock, IdSource
 
 _log = structlog.get_logger("orca.backup")
 _TERM: Final = Term(1)

@@ -7,8 +7,8 @@ import trio
 
 from orca.errors import ConflictError
 from orca.model.ids import ProjectName
-from orca.model.spec import ServiceSpec
-from orca.model.storage import volumes_of
+from orca.model.spec.service import ServiceSpec
+from orca.model.volumes.storage import volumes_of
 
 
 class RestoreLocks:

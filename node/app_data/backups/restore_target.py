@@ -4,16 +4,16 @@ import re
 from typing import Final
 
 from consensus.state.cluster import ClusterState
-from consensus.state.failover_records import EMPTIED, FailoverPhase
-from consensus.state.replicated_data.lookup import failover_group_of
-from consensus.state.update_queries import is_shut
-from consensus.state.volume_queries import data_nodes, losses_of
-from consensus.state.volume_records import VolumeRecord
+from consensus.state.queries.replicated_data.lookup import failover_group_of
+from consensus.state.queries.updates.status import is_shut
+from consensus.state.queries.volumes.locations import data_nodes, losses_of
+from consensus.state.records.failover import EMPTIED, FailoverPhase
+from consensus.state.records.volumes import VolumeRecord
 from node.runtime.volume_identity import is_same_volume
 from orca.errors import ConflictError, InvalidRequestError, NotFoundError
 from orca.model.ids import NodeId, ProjectName, ServiceName
-from orca.model.spec import ContainerImage, MountKind, MountSpec, RuntimeKind, ServiceSpec
-from orca.model.storage import pinned_volumes, volumes_of
+from orca.model.spec.service import ContainerImage, MountKind, MountSpec, RuntimeKind, ServiceSpec
+from orca.model.volumes.storage import pinned_volumes, volumes_of
 
 _NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,127}")
 _DERIVED_NAME: Final = re.compile(r".*-[0-9a-f]{8}")

@@ -28,13 +28,13 @@ from consensus.state.commands import (
 )
 from consensus.state.commands.base import SCHEMA
 from consensus.state.commands.public_address import RemoveFloatingIp, RemoveZone
-from consensus.state.drill import is_remote, isolated, way_out
+from consensus.state.handlers.deploys.revisions import deadline_of
+from consensus.state.handlers.drill import is_remote, isolated, way_out
 from consensus.state.handlers.migrations import migrate
 from consensus.state.handlers.postgres import dissolve_group
-from consensus.state.handlers.restores import abandon_restores
-from consensus.state.handlers.revisions import deadline_of
-from consensus.state.handlers.updates import abandon_updates
-from consensus.state.repository_records import RepositoryRecord
+from consensus.state.handlers.restores.phases import abandon_restores
+from consensus.state.handlers.updates.phases import abandon_updates
+from consensus.state.records.backup_repository import RepositoryRecord
 from consensus.state.snapshot import decode_snapshot
 from node.app_data.backups.coverage import mounts_by_volume, specs_in_use
 from node.app_data.backups.repository.bootstrap import RepositorySource
@@ -43,13 +43,13 @@ from node.cluster.pki.certificate_issuer import certificate_record
 from node.cluster.pki.cluster_ca import key_fingerprint, make_request, sign_request
 from node.cluster.pki.data_keys import DataKeys
 from node.cluster.pki.local_key_store import NodeKeys, OwnTrust
-from orca.backup import Backup
-from orca.clock_rng_ids import Rng
+from orca.backups import Backup
 from orca.errors import InvalidRequestError
-from orca.model.core_api_view import RolloutState
 from orca.model.ids import ClusterId, LogIndex, RequestId
-from orca.model.job_derivation import is_run
+from orca.model.services.views import RolloutState
+from orca.model.spec.job_derivation import is_run
 from orca.model.units import WallMs
+from orca.timing.clock_rng_ids import Rng
 from orca.version import VERSION
 
 ACTOR: Final = "restore"

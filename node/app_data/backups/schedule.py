@@ -5,10 +5,10 @@ from typing import Final
 
 import msgspec
 
-from consensus.state.repository_records import RepositoryRecord
+from consensus.state.records.backup_repository import RepositoryRecord
 from node.app_data.backups.coverage import BackupItem
-from orca.backoff import Backoff
 from orca.model.units import is_in_future
+from orca.timing.backoff import Backoff
 
 RETRY_MS: Final = 300_000
 

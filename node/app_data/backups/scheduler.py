@@ -8,11 +8,11 @@ import structlog
 import trio
 
 from node.app_data.backups.schedule import RETRY_MS, Job, is_due
-from node.core.wakeup import Wakeup
-from orca.backoff import Backoff
-from orca.clock_rng_ids import Clock
+from node.core.tasks.wakeup import Wakeup
 from orca.errors import OrcaError
-from orca.model.doctor import Finding
+from orca.model.monitoring.doctor import Finding
+from orca.timing.backoff import Backoff
+from orca.timing.clock_rng_ids import Clock
 
 _log = structlog.get_logger("orca.backup")
 POLL_S: Final = 20.0

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from node.runtime.sqlite_log import SQLITE_MAGIC
-from orca.model.backup import SINGLE_FILE_NAME
+from orca.model.backups.views import SINGLE_FILE_NAME
 
 HEAD_BYTES: Final = 20
 _FRM_MAGIC, _FRM_MEMORY = b"\xfe\x01", b"\x06"

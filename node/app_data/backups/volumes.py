@@ -7,16 +7,16 @@ from typing import TYPE_CHECKING, Final, Protocol
 
 import trio
 
-from consensus.state.backup_queries import lost_volume_command, primary_of
 from consensus.state.commands import ConfirmVolume
 from consensus.state.commands.volumes import RecordVolumeBackup
-from consensus.state.replicated_data.lookup import failover_group_of
-from consensus.state.transfer_queries import BEFORE_SWITCH, active_moves, barred_nodes
-from consensus.state.volume_groups import is_inside
-from consensus.state.volume_links import removal_conflict
-from consensus.state.volume_queries import describe_replacement, has_moved_away, must_have_files
-from consensus.state.volume_records import VolumeRecord
-from consensus.state.volume_writers import engine_name_of
+from consensus.state.queries.backups import lost_volume_command, primary_of
+from consensus.state.queries.replicated_data.lookup import failover_group_of
+from consensus.state.queries.volume_transfers import BEFORE_SWITCH, active_moves, barred_nodes
+from consensus.state.queries.volumes.groups import is_inside
+from consensus.state.queries.volumes.links import removal_conflict
+from consensus.state.queries.volumes.locations import describe_replacement, has_moved_away, must_have_files
+from consensus.state.queries.volumes.writers import engine_name_of
+from consensus.state.records.volumes import VolumeRecord
 from node.app_data.backups.omissions import listed
 from node.app_data.backups.reader_factory import Exec, PreparedVolume, ReaderFactory
 from node.app_data.backups.replicated_restore import ReplicatedRestore
@@ -33,24 +33,24 @@ from node.app_data.backups.tar_streams import is_empty_tar
 from node.app_data.backups.thread_streams import iterate_in_thread, stream_from_thread
 from node.app_data.backups.volume_reader import VolumeReader
 from node.cluster.secrets.spec_credentials import SpecCredentials
-from node.core.credential_masking import KnownValues
-from node.core.proposer import Log, raise_if_rejected
+from node.core.secrets.credential_masking import KnownValues
+from node.core.state.proposer import Log, raise_if_rejected
 from node.runtime.interface import ExecRequest, LogStream
 from node.runtime.volume_identity import Fingerprint, is_same_volume
 from node.runtime.volume_place import VolumePlace
 from node.store.node_identity import Identity
-from orca.clock_rng_ids import Clock
 from orca.errors import ConflictError, NotFoundError, OrcaError
-from orca.model.allocation import TERMINAL_PHASES, Allocation, AllocationStatus
-from orca.model.backup import BACKUP_FORMAT, VolumeContents
+from orca.model.backups.views import BACKUP_FORMAT, VolumeContents
 from orca.model.ids import AllocationId, NodeId, ProjectName, display_name
-from orca.model.job_derivation import is_run
-from orca.model.spec import RuntimeKind, ServiceSpec
-from orca.model.storage import volumes_of, written_volumes
+from orca.model.replicas.allocation import TERMINAL_PHASES, Allocation, AllocationStatus
+from orca.model.spec.job_derivation import is_run
+from orca.model.spec.service import RuntimeKind, ServiceSpec
+from orca.model.volumes.storage import volumes_of, written_volumes
+from orca.timing.clock_rng_ids import Clock
 from orca.version import VERSION
 
 if TYPE_CHECKING:
-    from orca.backup import Sink
+    from orca.backups import Sink
 
 _STDERR_BYTES_MAX: Final = 2_000
 RECORD_TIMEOUT_S: Final = 2.0
@@ -517,7 +517,7 @@ class VolumeBackups:
 
 
 def _write(recipient: str, about: VolumeContents, tar: AsyncIterator[bytes], sink: Sink) -> None:
-    from orca.backup import write_volume
+    from orca.backups import write_volume
 
     write_volume(sink, recipient, about, iterate_in_thread(tar))
 

@@ -22,7 +22,7 @@ from node.app_data.restores.backup_choice import own_backups
 from node.runtime.single_file_archive import SINGLE_FILE
 from node.runtime.volume_tar_validation import FILES
 from orca.errors import NotAvailableError
-from orca.model.earlier_files import Listing, Version
+from orca.model.restores.earlier_files import Listing, Version
 
 ID_PREFIX: Final = "part-"
 _REWRITTEN: Final = frozenset({"path", "linkpath", "size"})

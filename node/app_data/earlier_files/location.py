@@ -4,13 +4,13 @@ from pathlib import PurePosixPath
 from typing import NamedTuple
 
 from consensus.state.cluster import ClusterState
-from consensus.state.volume_groups import is_inside
+from consensus.state.queries.volumes.groups import is_inside
 from node.app_data.backups.coverage import specs_in_use
 from node.app_data.restores.sources import volumes_to_restore
 from orca.errors import InvalidRequestError, NotFoundError
-from orca.model.earlier_files import FileQuery
 from orca.model.ids import ProjectName, ServiceId
-from orca.model.storage import Volume, volumes_of
+from orca.model.restores.earlier_files import FileQuery
+from orca.model.volumes.storage import Volume, volumes_of
 
 
 class Location(NamedTuple):

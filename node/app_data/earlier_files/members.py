@@ -11,12 +11,12 @@ import trio
 from node.app_data.backups.tar_streams import END_MARKER, write_entry
 from node.app_data.backups.thread_streams import stream_from_thread
 from orca.errors import InvalidRequestError, NotFoundError
-from orca.model.earlier_files import CHILDREN_MAX, FileEntry, Listing
-from orca.model.replica_path import ReplicaPathKind
+from orca.model.replicas.paths import ReplicaPathKind
+from orca.model.restores.earlier_files import CHILDREN_MAX, FileEntry, Listing
 from orca.model.units import WallMs
 
 if TYPE_CHECKING:
-    from orca.backup import Sink
+    from orca.backups import Sink
 
 type Members = Generator[tuple[tarfile.TarInfo, Iterator[bytes]]]
 """Headers with their content, parents first. The first is the path itself. Iterating blocks and raises OrcaError."""

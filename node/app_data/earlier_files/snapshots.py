@@ -10,16 +10,16 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from consensus.state.failover_records import FailoverGroup
+from consensus.state.records.failover import FailoverGroup
 from node.app_data.earlier_files.location import Location
 from node.app_data.earlier_files.members import MISSING, Members, behind_link, entry_of, listing_of, stream_of
 from node.app_data.history.rpc import FindSnapshot, HistoryReply, ListSnapshots, Query
 from node.app_data.volumes.transfer.local_volumes import on_disk
 from node.runtime.volume_tar_validation import CHUNK_BYTES
-from orca import safe_paths
 from orca.errors import ConflictError, InvalidRequestError, NotAvailableError
-from orca.model.earlier_files import FileEntry, Listing, Version
-from orca.model.failover import SnapshotId
+from orca.host import safe_paths
+from orca.model.failover.reports import SnapshotId
+from orca.model.restores.earlier_files import FileEntry, Listing, Version
 
 ID_PREFIX: Final = "snapshot-"
 

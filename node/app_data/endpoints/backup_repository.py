@@ -10,8 +10,7 @@ from node.api.routing import WRITE_ERRORS, Call, NoBody, NoQuery, route
 from node.app_data.backups.repository.api_operations import RepositoryOperations
 from orca.client.backup_repository import WORK_TIMEOUT_S, RepositoryCalls
 from orca.errors import ConflictError, InvalidRequestError, NodeUnreachableError, NotAvailableError, NotFoundError
-from orca.model.backup import VolumeRestored
-from orca.model.backup_repository import (
+from orca.model.backups.repository import (
     RepositoryKeyRequest,
     RepositoryReply,
     RepositoryRequest,
@@ -21,6 +20,7 @@ from orca.model.backup_repository import (
     VolumeRestoreRequest,
     WorkReply,
 )
+from orca.model.backups.views import VolumeRestored
 
 _ERRORS: Final = tuple(
     dict.fromkeys(

@@ -17,7 +17,7 @@ from orca.errors import (
     NotAvailableError,
 )
 from orca.http import StreamResponse
-from orca.model.backup import BackupsReply, RecoveryKeyRequest
+from orca.model.backups.views import BackupsReply, RecoveryKeyRequest
 
 MEDIA: Final = "application/octet-stream"
 _route: Final = partial(route, tag="backups")

@@ -10,8 +10,8 @@ from node.api.permissions import DEPLOYER, VIEWER, Permission, Scope
 from node.api.routing import WRITE_ERRORS, Call, NoBody, NoQuery, route
 from node.app_data.volumes.compose_adoption import ComposeAdoption
 from orca.errors import ConflictError, RuntimeFailedError, RuntimeUnavailableError
-from orca.model.compose_project_view import Adoption, AdoptRequest, ComposeProjectReply
 from orca.model.ids import ProjectName
+from orca.model.projects.compose_adoption import Adoption, AdoptRequest, ComposeProjectReply
 
 _ERRORS: Final = (ConflictError, RuntimeFailedError, RuntimeUnavailableError, *WRITE_ERRORS)
 _route: Final = partial(route, tag="deploys", variables={"name": "Project name in Docker Compose"})

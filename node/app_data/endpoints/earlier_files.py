@@ -7,7 +7,7 @@ from functools import partial
 from typing import Any, Final
 
 from consensus.state.cluster import ClusterState
-from consensus.state.failover_records import FailoverGroup
+from consensus.state.records.failover import FailoverGroup
 from node.api.peer_client import describe_unreachable
 from node.api.permissions import DEPLOYER, Permission, Scope
 from node.api.routing import Call, NoBody, route
@@ -18,9 +18,9 @@ from orca.client.earlier_files import EarlierFileCalls
 from orca.client.volumes import TRANSFER_TIMEOUT_S
 from orca.errors import ConflictError, InvalidRequestError, NodeUnreachableError, NotAvailableError, NotFoundError
 from orca.http import StreamResponse
-from orca.model.earlier_files import DownloadQuery, FileQuery, Listing, VersionQuery, VersionsReply
 from orca.model.ids import NodeId, ProjectName
-from orca.model.replica_path import TAR
+from orca.model.replicas.paths import TAR
+from orca.model.restores.earlier_files import DownloadQuery, FileQuery, Listing, VersionQuery, VersionsReply
 
 _PATH: Final = "/v1/projects/{project}/earlier-files"
 _route: Final = partial(

@@ -12,7 +12,7 @@ from msgspec import Meta
 from node.api.permissions import DEPLOYER, Permission, Scope
 from node.api.routing import WRITE_ERRORS, BodyKind, Call, NoBody, check_content_type, route
 from node.app_data.backups.volumes import VolumeBackups
-from node.core.state_freshness import StateReader
+from node.core.state.freshness import StateReader
 from orca.client.volumes import OMISSION_HEADER, PACKED, TRANSFER_TIMEOUT_S
 from orca.errors import (
     ConflictError,
@@ -23,7 +23,7 @@ from orca.errors import (
     RuntimeUnavailableError,
 )
 from orca.http import StreamResponse
-from orca.model.backup import VolumeRestored
+from orca.model.backups.views import VolumeRestored
 from orca.model.ids import NodeId, ProjectName
 
 MEDIA: Final = "application/octet-stream"

@@ -13,7 +13,7 @@ from node.api.routing import CHANGE_ERRORS, BodyKind, Call, NoBody, NoQuery, rou
 from node.app_data.volumes.volume_inventory import InventoryRequest
 from node.app_data.volumes.volume_operations import VolumeOperations
 from orca.errors import AmbiguousNameError, InvalidRequestError
-from orca.model.volume_view import MoveRequest, StandbyRequest, VolumeChangeReply, VolumeRequest, VolumesReply
+from orca.model.volumes.views import MoveRequest, StandbyRequest, VolumeChangeReply, VolumeRequest, VolumesReply
 
 _VARIABLES: Final = {"project": "the volume's project", "name": "the volume's name, as `GET /v1/volumes` lists it"}
 _ERRORS: Final = tuple(dict.fromkeys((AmbiguousNameError, *CHANGE_ERRORS)))

@@ -7,10 +7,10 @@ from typing import Final
 
 import trio
 
-from consensus.state.failover_records import FailoverGroup
-from consensus.state.transfer_records import VolumeRef
-from consensus.state.update_queries import is_shut
-from consensus.state.volume_groups import outermost
+from consensus.state.queries.updates.status import is_shut
+from consensus.state.queries.volumes.groups import outermost
+from consensus.state.records.failover import FailoverGroup
+from consensus.state.records.volume_transfers import VolumeRef
 from node.app_data.history.host_writes import HostWrites
 from node.app_data.pool.member_store import MemberStore
 from node.app_data.pool.set_aside import entry_name
@@ -18,7 +18,7 @@ from node.app_data.pool.volume_mounts import VolumeMounts
 from node.app_data.volumes.transfer.context import TransferContext
 from node.app_data.volumes.transfer.local_volumes import on_disk
 from orca.errors import ConflictError
-from orca.model.event import EventKind, Severity
+from orca.model.events import EventKind, Severity
 
 UPLOAD_WAIT_S: Final = 10.0
 """How long an undo waits for the host to finish a file."""

@@ -3,11 +3,11 @@
 They go before any other history. No client has seen their data, and they may be all that fills the pool.
 """
 
-from consensus.state.restore_records import ProjectRestore
+from consensus.state.records.restores import ProjectRestore
 from node.app_data.pool import btrfs
 from node.app_data.pool.member_store import MemberStore
 from node.app_data.volumes.transfer.local_volumes import disk_usage, on_disk
-from orca.model.failover import SnapshotId
+from orca.model.failover.reports import SnapshotId
 
 
 class FailedUpdateSnapshots:

@@ -12,11 +12,11 @@ import stat
 from contextlib import suppress
 from pathlib import Path
 
-from node.core.file_watch import FileWatch, Use
-from node.core.system_calls import open_without_mounts
+from node.core.host.file_watch import FileWatch, Use
+from node.core.host.system_calls import open_without_mounts
 from node.runtime.sqlite_log import LOG_SUFFIXES, SQLITE_MAGIC
-from orca import safe_paths
-from orca.safe_paths import Directory
+from orca.host import safe_paths
+from orca.host.safe_paths import Directory
 
 """The host may have opened a database of the release. Its new journal would corrupt the earlier database."""
 

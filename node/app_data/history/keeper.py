@@ -9,7 +9,7 @@ import structlog
 import trio
 from msgspec.structs import replace
 
-from consensus.state.backup_queries import needed_sources
+from consensus.state.queries.backups import needed_sources
 from node.app_data.history.failed_update import FailedUpdateSnapshots
 from node.app_data.history.retention import RELEASE_PIN_MS, exceeds_budget, expendable, thinned
 from node.app_data.history.rpc import (
@@ -26,10 +26,10 @@ from node.app_data.pool.member_record import MemberRecord
 from node.app_data.pool.member_store import MemberStore
 from node.app_data.volumes.transfer.context import TransferContext
 from node.app_data.volumes.transfer.local_volumes import on_disk
-from node.core.node_clock import earliest_time, is_in_doubt
+from node.core.clock.node_clock import earliest_time, is_in_doubt
 from orca.errors import ConflictError, NotAvailableError, OrcaError
-from orca.model.failover import SnapshotId
-from orca.model.restore import UNDO_MS
+from orca.model.failover.reports import SnapshotId
+from orca.model.restores.views import UNDO_MS
 from orca.model.units import WallMs
 
 _log = structlog.get_logger("orca.storage")

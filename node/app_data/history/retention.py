@@ -9,7 +9,7 @@ from itertools import pairwise
 from typing import Final
 
 from node.app_data.pool.history_record import History
-from orca.model.failover import SnapshotId
+from orca.model.failover.reports import SnapshotId
 from orca.model.units import WallMs
 
 _MINUTE_MS: Final = 60_000

@@ -6,15 +6,15 @@ from typing import Final
 import msgspec
 
 from consensus.state.cluster import ClusterState
-from consensus.state.replicated_data.lookup import failover_group_of
-from consensus.state.returning_volumes import outlasts_volumes
+from consensus.state.queries.replicated_data.lookup import failover_group_of
+from consensus.state.queries.restores.returning_volumes import outlasts_volumes
 from node.app_data.pool.history_record import History
 from node.mesh.driver import Mesh
 from node.mesh.message_decoder import reader
 from node.mesh.rpc import Rpc
 from node.mesh.stream_purpose import Purpose
 from orca.errors import OrcaError
-from orca.model.failover import SnapshotId
+from orca.model.failover.reports import SnapshotId
 from orca.model.ids import NodeId
 from orca.model.units import WallMs
 

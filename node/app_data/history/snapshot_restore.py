@@ -10,11 +10,11 @@ import structlog
 import trio
 from msgspec.structs import replace
 
-from consensus.state.backup_queries import running_restore
 from consensus.state.cluster import ClusterState
 from consensus.state.commands.restores import ReportRestore
-from consensus.state.failover_records import FailoverGroup, FailoverPhase
-from consensus.state.volume_groups import outermost
+from consensus.state.queries.backups import running_restore
+from consensus.state.queries.volumes.groups import outermost
+from consensus.state.records.failover import FailoverGroup, FailoverPhase
 from node.app_data.history.bind_watcher import BindWatcher
 from node.app_data.history.stopping_replicas import wait_for_stopping_replicas
 from node.app_data.pool import btrfs
@@ -26,10 +26,10 @@ from node.app_data.pool.volume_changes import wait_until_unused
 from node.app_data.pool.volume_mounts import VolumeMounts, clone
 from node.app_data.volumes.transfer.context import failure_text
 from node.app_data.volumes.transfer.local_volumes import on_disk
-from orca import safe_paths
 from orca.errors import ConflictError, NotAvailableError, OrcaError
-from orca.model.failover import SnapshotId
-from orca.model.restore import RestorePhase, SourceKind, VolumeSource
+from orca.host import safe_paths
+from orca.model.failover.reports import SnapshotId
+from orca.model.restores.views import RestorePhase, SourceKind, VolumeSource
 
 _log = structlog.get_logger("orca.storage")
 RETRY_S: Final = 3.0

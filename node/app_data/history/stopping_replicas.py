@@ -10,9 +10,9 @@ from typing import Final
 import trio
 
 from consensus.state.cluster import ClusterState
-from node.core.observed_state import ObservedTable
-from orca.model.allocation import TERMINAL_PHASES, Allocation
+from node.core.state.observed_state import ObservedTable
 from orca.model.ids import ProjectName, split_service_id
+from orca.model.replicas.allocation import TERMINAL_PHASES, Allocation
 
 POLL_S: Final = 0.1
 SLACK_S: Final = 5.0

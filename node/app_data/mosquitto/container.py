@@ -6,7 +6,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from node.runtime.image_identity import LocalImage
-from orca.model.spec import ContainerImage, ServiceSpec
+from orca.model.spec.service import ContainerImage, ServiceSpec
 
 _OFFICIAL_ENTRYPOINT: Final = ("/docker-entrypoint.sh",)
 _OFFICIAL_COMMAND: Final = ("/usr/sbin/mosquitto", "-c", "/mosquitto/config/mosquitto.conf")

@@ -13,8 +13,8 @@ from typing import Final
 import trio
 
 from consensus.state.cluster import ClusterState
-from consensus.state.failover_records import FailoverGroup
-from consensus.state.volume_groups import is_inside, outermost
+from consensus.state.queries.volumes.groups import is_inside, outermost
+from consensus.state.records.failover import FailoverGroup
 from node.app_data.backups.snapshots.pool_copy import Paused, PoolSnapshot
 from node.app_data.pool import btrfs, subvolumes
 from node.app_data.pool.file_system import Pool
@@ -22,7 +22,7 @@ from node.app_data.pool.member_store import MemberStore
 from node.app_data.pool.mount_table import read_mounts
 from node.app_data.pool.set_aside import entry_name
 from node.app_data.volumes.transfer.local_volumes import on_disk
-from node.core.wakeup import Wakeup
+from node.core.tasks.wakeup import Wakeup
 from orca.errors import ConflictError, NotAvailableError, OrcaError
 from orca.model.ids import ProjectName
 

@@ -13,8 +13,8 @@ from pathlib import Path
 from typing import Final
 
 from node.app_data.pool.subvolumes import query
-from orca.child_processes import run_program
 from orca.errors import ConflictError
+from orca.host.child_processes import run_program
 
 PROGRAM_PATH: Final = f"{os.environ.get('PATH', os.defpath)}:/usr/sbin:/sbin"
 ENVIRONMENT: Final = {"PATH": PROGRAM_PATH}

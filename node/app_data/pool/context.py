@@ -7,7 +7,7 @@ from node.app_data.backups.restore_locks import RestoreLocks
 from node.app_data.pool.member_store import MemberStore
 from node.app_data.volumes.transfer.context import TransferContext
 from node.app_data.volumes.transfer.ownership_check import OwnershipCheck
-from node.core.wakeup import Wakeup
+from node.core.tasks.wakeup import Wakeup
 
 
 @dataclass(frozen=True, kw_only=True)

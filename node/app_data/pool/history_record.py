@@ -7,8 +7,8 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from node.core.clock_jumps import PATIENCE_MS
-from orca.model.failover import SnapshotId
+from node.core.clock.jumps import PATIENCE_MS
+from orca.model.failover.reports import SnapshotId
 from orca.model.units import WallMs
 
 RELEASE_PINS_MAX: Final = 10

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import psutil
 
-from node.core.system_calls import copy_descriptor_of
+from node.core.host.system_calls import copy_descriptor_of
 from orca.errors import ConflictError
 
 

@@ -7,9 +7,9 @@ import msgspec
 from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
-from consensus.state.failover_records import FailoverGroup, FailoverPhase
+from consensus.state.records.failover import FailoverGroup, FailoverPhase
 from node.app_data.pool.history_record import History
-from orca.model.failover import NO_SNAPSHOT, CopyFault, CopyReport, SnapshotId
+from orca.model.failover.reports import NO_SNAPSHOT, CopyFault, CopyReport, SnapshotId
 from orca.model.ids import NodeId
 from orca.model.units import WallMs
 from orca.version import VERSION

@@ -11,7 +11,7 @@ import msgspec
 import trio
 
 from consensus.state.commands.failover import LostSpan
-from consensus.state.failover_records import FailoverGroup
+from consensus.state.records.failover import FailoverGroup
 from node.app_data.pool import btrfs, content_digest, subvolumes
 from node.app_data.pool.disk_wear import DiskWear
 from node.app_data.pool.file_system import Pool
@@ -19,12 +19,12 @@ from node.app_data.pool.member_record import MemberRecord
 from node.app_data.pool.mount_table import bind_mounts_from, unbind
 from node.app_data.pool.set_aside import SetAsideArea
 from node.app_data.volumes.transfer.local_volumes import on_disk
-from node.core.system_calls import sync_file_system_of
+from node.core.host.system_calls import sync_file_system_of
 from node.runtime.volume_directory import write_durably
-from orca import safe_paths
-from orca.child_processes import run_program
 from orca.errors import ConflictError
-from orca.model.failover import NO_SNAPSHOT, SnapshotId
+from orca.host import safe_paths
+from orca.host.child_processes import run_program
+from orca.model.failover.reports import NO_SNAPSHOT, SnapshotId
 
 RECORD: Final = "copy.json"
 CLEAN_AT_ONCE_MIN: Final = 5

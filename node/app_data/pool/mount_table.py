@@ -8,8 +8,8 @@ from functools import lru_cache
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from orca import safe_paths
-from orca.safe_paths import Directory
+from orca.host import safe_paths
+from orca.host.safe_paths import Directory
 
 _TABLE: Final = Path("/proc/self/mountinfo")
 _MS_BIND: Final = 4096

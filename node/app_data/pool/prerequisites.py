@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from node.app_data.pool import btrfs
-from orca.btrfs_advice import kernel_advice, programs_advice
+from orca.messages.btrfs_advice import kernel_advice, programs_advice
 
 _OLDEST_KERNEL: Final = (5, 8)
 """Before that, `syncfs` returns success after a failed write."""

@@ -15,15 +15,15 @@ from typing import Final
 
 import trio
 
-from consensus.state.backup_queries import running_restore
 from consensus.state.cluster import ClusterState
-from consensus.state.preview_records import PreviewRecord
+from consensus.state.queries.backups import running_restore
+from consensus.state.records.previews import PreviewRecord
 from node.app_data.pool import subvolumes
 from node.app_data.pool.file_system import Pool
 from node.app_data.pool.member_store import MemberStore
 from node.app_data.pool.space import MIB, PoolSpace
 from node.app_data.volumes.transfer.local_volumes import disk_usage, on_disk
-from node.core.wakeup import Wakeup
+from node.core.tasks.wakeup import Wakeup
 from node.runtime.volume_directory import write_durably
 from orca.errors import ConflictError, OrcaError
 from orca.model.ids import AllocationId, ProjectName

@@ -24,11 +24,11 @@ from typing import Final
 import msgspec
 
 from consensus.state.commands.failover import LostSpan
-from consensus.state.transfer_records import VolumeRef
-from consensus.state.volume_groups import outermost
+from consensus.state.queries.volumes.groups import outermost
+from consensus.state.records.volume_transfers import VolumeRef
 from node.runtime.volume_directory import write_durably
-from orca import safe_paths
-from orca.clock_rng_ids import IdSource
+from orca.host import safe_paths
+from orca.timing.clock_rng_ids import IdSource
 
 DIRECTORY: Final = "set-aside"
 

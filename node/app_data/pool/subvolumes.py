@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from node.app_data.pool.tree_search import TOP_DIRECTORY
-from node.core.system_calls import open_by_handle, sync_file_system_of
+from node.core.host.system_calls import open_by_handle, sync_file_system_of
 from orca.model.units import WallMs
 
 _GET_SUBVOL_INFO: Final = 0x81F8943C

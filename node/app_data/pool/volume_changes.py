@@ -10,9 +10,9 @@ from typing import Final
 import trio
 from msgspec.structs import replace
 
-from consensus.state.failover_records import VolumeChange
-from consensus.state.transfer_records import VolumeRef
-from consensus.state.volume_groups import allocations_using, outermost
+from consensus.state.queries.volumes.groups import allocations_using, outermost
+from consensus.state.records.failover import VolumeChange
+from consensus.state.records.volume_transfers import VolumeRef
 from node.app_data.pool.context import PoolContext
 from node.app_data.pool.member_record import MemberRecord
 from node.app_data.pool.member_store import MemberStore
@@ -24,10 +24,10 @@ from node.app_data.volumes.transfer.local_volumes import LocalVolume, disk_usage
 from node.app_data.volumes.transfer.rsync import copy_locally, has_holes
 from node.runtime.volume_directory import sync_file_system
 from orca.errors import ConflictError, OrcaError
-from orca.model.allocation import TERMINAL_PHASES, Allocation, Phase
 from orca.model.ids import ProjectName, display_name
-from orca.model.storage import local_volumes
+from orca.model.replicas.allocation import TERMINAL_PHASES, Allocation, Phase
 from orca.model.units import Bytes, format_bytes
+from orca.model.volumes.storage import local_volumes
 
 STOP_WAIT_S: Final = 170.0
 POLL_S: Final = 0.1

@@ -11,13 +11,13 @@ from typing import Final
 import trio
 from msgspec.structs import replace
 
-from consensus.state.backup_queries import running_restore
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import ConfirmVolume
 from consensus.state.commands.failover import RecordSetAside
-from consensus.state.failover_records import EMPTIED, UNATTACHED, FailoverGroup
-from consensus.state.transfer_records import Cleanup, VolumeRef
-from consensus.state.volume_groups import allocations_using, is_inside, outermost, reference
+from consensus.state.queries.backups import running_restore
+from consensus.state.queries.volumes.groups import allocations_using, is_inside, outermost, reference
+from consensus.state.records.failover import EMPTIED, UNATTACHED, FailoverGroup
+from consensus.state.records.volume_transfers import Cleanup, VolumeRef
 from node.app_data.backups.restore_locks import RestoreLocks
 from node.app_data.pool import btrfs, subvolumes
 from node.app_data.pool.member_record import MemberRecord, is_current_epoch
@@ -29,13 +29,13 @@ from node.app_data.volumes.transfer.context import TransferContext
 from node.app_data.volumes.transfer.job_policy import pending_cleanups
 from node.app_data.volumes.transfer.local_volumes import LocalVolume, check_copyable, on_disk
 from node.app_data.volumes.transfer.messages import Storage
-from node.core.proposer import raise_if_rejected
+from node.core.state.proposer import raise_if_rejected
 from node.runtime.volume_directory import VolumeDirectory
-from orca import safe_paths
 from orca.errors import ConflictError, OrcaError
-from orca.model.event import EventKind, Severity
+from orca.host import safe_paths
+from orca.model.events import EventKind, Severity
 from orca.model.ids import NodeId, ProjectName
-from orca.model.storage import local_volumes
+from orca.model.volumes.storage import local_volumes
 
 INCOMING: Final = ".incoming"
 """The directory of the live data in which volumes are copied until they enter the pool."""

@@ -11,8 +11,8 @@ import structlog
 import trio
 
 from consensus.state.commands.failover import RecordSetAside
-from consensus.state.failover_records import FailoverGroup
-from consensus.state.transfer_records import Cleanup, LeftoverRecord, VolumeRef
+from consensus.state.records.failover import FailoverGroup
+from consensus.state.records.volume_transfers import Cleanup, LeftoverRecord, VolumeRef
 from node.app_data.history.rpc import HistoryReply, Query
 from node.app_data.pool.backup_snapshots import BackupSnapshots
 from node.app_data.pool.context import PoolContext
@@ -24,7 +24,7 @@ from node.app_data.pool.preview_budgets import PreviewBudgets
 from node.app_data.pool.set_aside import SetAsideArea, SetAsideNote, entry_name
 from node.app_data.pool.volume_changes import running_replicas
 from node.app_data.pool_members.member import Member
-from node.app_data.pool_members.start_gate import StartGate, must_stop_writers
+from node.app_data.pool_members.start_guard import StartGate, must_stop_writers
 from node.app_data.replication.confirmation import OnProgress
 from node.app_data.replication.messages import Offer, read_offer
 from node.app_data.replication.record_changes import rejection_of
@@ -32,14 +32,15 @@ from node.app_data.replication.rounds import LeasedData
 from node.app_data.replication.sender import STALL_TIMEOUT_S
 from node.app_data.volumes.transfer.context import failure_text
 from node.app_data.volumes.transfer.local_volumes import on_disk
-from node.core.callback_hooks import Hook
-from node.core.polling import sleep_until_poll
-from node.core.proposer import raise_if_rejected
+from node.core.clock.polling import sleep_until_poll
+from node.core.state.proposer import raise_if_rejected
+from node.core.tasks.callback_hooks import Hook
 from node.mesh.chunk_stream import ChunkStream
 from node.mesh.length_prefixed_stream import FrameStream
 from orca.errors import ConflictError, NotAvailableError, OrcaError
-from orca.model.event import EventKind, Severity
-from orca.model.failover import CopyFault, CopyReport, PoolReport, WriteHold
+from orca.model.events import EventKind, Severity
+from orca.model.failover.reports import CopyFault, CopyReport, PoolReport
+from orca.model.failover.settings import WriteHold
 from orca.model.ids import AllocationId, NodeId, ProjectName
 
 _log = structlog.get_logger("orca.storage")

@@ -8,9 +8,9 @@ import trio
 from msgspec.structs import replace
 
 from consensus.failover.ownership import is_versioned_in
-from consensus.state.failover_records import FailoverGroup, FailoverPhase
-from consensus.state.schema_gates import SchemaGate
-from consensus.state.update_queries import running_update
+from consensus.state.queries.updates.status import running_update
+from consensus.state.records.failover import FailoverGroup, FailoverPhase
+from consensus.state.schema_changes import SchemaGate
 from node.app_data.history.keeper import HistoryKeeper
 from node.app_data.pool import subvolumes
 from node.app_data.pool.context import PoolContext
@@ -27,14 +27,15 @@ from node.app_data.replication.sender import NESTED, Sender
 from node.app_data.replication.trial_writes import TRIAL_EVERY_S, TrialWrites
 from node.app_data.volumes.transfer.context import failure_text
 from node.app_data.volumes.transfer.local_volumes import on_disk
-from node.core.polling import sleep_until_poll
-from node.core.stoppable_task import StoppableTask
-from node.core.wakeup import Wakeup
+from node.core.clock.polling import sleep_until_poll
+from node.core.tasks.stoppable_task import StoppableTask
+from node.core.tasks.wakeup import Wakeup
 from orca.errors import ConflictError, NotAvailableError, OrcaError
-from orca.model.failover import CopyFault, CopyReport, SnapshotId, WriteHold
+from orca.model.failover.reports import CopyFault, CopyReport, SnapshotId
+from orca.model.failover.settings import WriteHold
 from orca.model.ids import NodeId
 from orca.model.updates.progress import UpdatePhase
-from orca.model.volume_view import describe_lost_span
+from orca.model.volumes.views import describe_lost_span
 
 KEEP_ATTEMPTS: Final = 3
 RETRY_S: Final = 1.0

@@ -6,7 +6,7 @@ from typing import Final
 import trio
 from msgspec.structs import replace
 
-from consensus.state.failover_records import FailoverGroup, FailoverPhase
+from consensus.state.records.failover import FailoverGroup, FailoverPhase
 from node.app_data.history.bind_watcher import BindWatcher
 from node.app_data.history.snapshot_restore import SnapshotRestore
 from node.app_data.pool.context import PoolContext
@@ -14,10 +14,10 @@ from node.app_data.pool.member_record import is_current_epoch
 from node.app_data.pool.member_store import MemberStore
 from node.app_data.pool.volume_changes import VolumeChanges, wait_until_unused
 from node.app_data.pool.volume_mounts import VolumeMounts
-from node.app_data.pool_members.start_gate import MountedVolumes
+from node.app_data.pool_members.start_guard import MountedVolumes
 from node.app_data.volumes.transfer.context import failure_text
 from orca.errors import OrcaError
-from orca.model.failover import ChangeReport, CopyFault, CopyReport, SnapshotId
+from orca.model.failover.reports import ChangeReport, CopyFault, CopyReport, SnapshotId
 from orca.model.ids import NodeId
 
 RECHECK_S: Final = 15.0

@@ -8,11 +8,11 @@ from consensus.scheduler.failover.volumes import gathering_moves
 from consensus.state.cluster import ClusterState
 from node.app_data.volumes.transfer.context import TransferContext
 from node.app_data.volumes.volume_operations import VolumeOperations
-from node.core.polling import sleep_until_poll
-from node.core.wakeup import Wakeup
+from node.core.clock.polling import sleep_until_poll
+from node.core.tasks.wakeup import Wakeup
 from orca.errors import OrcaError
-from orca.model.roles_and_ca_states import Author
-from orca.model.volume_view import MovePhase, MoveRequest
+from orca.model.access.roles_and_ca_states import Author
+from orca.model.volumes.views import MovePhase, MoveRequest
 
 _log = structlog.get_logger("orca.storage")
 CHECK_S: Final = 2.0

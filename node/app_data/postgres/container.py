@@ -10,8 +10,8 @@ from msgspec.structs import replace
 from consensus.postgres.group import PostgresGroup
 from node.runtime.image_identity import LocalImage
 from orca.errors import NotAvailableError
-from orca.model.spec import ContainerImage, ServiceSpec
-from orca.model.storage import pinned_volumes
+from orca.model.spec.service import ContainerImage, ServiceSpec
+from orca.model.volumes.storage import pinned_volumes
 
 SUPERVISOR_FILES: Final = ("jobs.sh", "supervisor.sh")
 SESSION_FILES: Final = ("session.sh",)

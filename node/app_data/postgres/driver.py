@@ -14,12 +14,12 @@ from consensus.postgres.group import PostgresGroup
 from consensus.postgres.health import reports_of
 from node.app_data.postgres.member import Decision, Surroundings
 from node.app_data.postgres.member_loop import MemberLoop
-from node.core.observed_state_watch import WatchedObservedTable
+from node.core.state.observed_state_watch import WatchedObservedTable
 from node.runtime.interface import Runtime
 from orca.errors import OrcaError
-from orca.model.allocation import DesiredStatus
 from orca.model.ids import AllocationId, NodeId
 from orca.model.postgres import PostgresReport
+from orca.model.replicas.allocation import DesiredStatus
 
 _RETRY_S: Final = 0.3
 

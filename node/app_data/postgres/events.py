@@ -7,13 +7,13 @@ from consensus.postgres.failover import Reports, is_switching_over
 from consensus.postgres.group import GroupPhase
 from consensus.postgres.health import accepts_writes, is_unseen
 from consensus.state.cluster import ClusterState
-from consensus.state.replicated_data.postgres_status import describe_problem
+from consensus.state.queries.replicated_data.postgres_status import describe_problem
 from node.app_data.conditions import Condition, ConditionEvents
-from node.core.event_identity import EventDraft
-from orca.model.core_api_view import RolloutState
-from orca.model.event import EventKind, NodeEvent, Severity
+from node.core.monitoring.event_identity import EventDraft
+from orca.model.events import EventKind, NodeEvent, Severity
 from orca.model.ids import NodeId, ServiceId, display_name
 from orca.model.postgres import MemberFault
+from orca.model.services.views import RolloutState
 
 DOWN: Final = Condition(EventKind.DATABASE_DOWN, EventKind.DATABASE_UP, Severity.ERROR, 15.0, "accepts writes again")
 DEGRADED: Final = Condition(

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from consensus.postgres.failover import PATIENCE_MS, Reports, is_switching_over, primary_report
 from consensus.postgres.group import GroupPhase, PostgresGroup
-from consensus.state.postgres_deploy_checks import MAJOR_MIN
+from consensus.state.queries.replicated_data.postgres_deploy_checks import MAJOR_MIN
 from node.app_data.postgres.maintenance import Maintenance, has_other_configuration
 from node.app_data.postgres.primary_watch import PROBE_S_MAX, PrimaryWatch
 from node.app_data.postgres.protocol import (

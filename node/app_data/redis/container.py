@@ -8,9 +8,9 @@ from msgspec.structs import replace
 
 from consensus.state.cluster import ServiceRecord
 from node.runtime.image_identity import LocalImage
-from orca.model.image_pin import image_of
-from orca.model.redis_server import official_program, server_arguments, storage_settings
-from orca.model.spec import ContainerImage, ServiceSpec
+from orca.model.apps.redis_server import official_program, server_arguments, storage_settings
+from orca.model.images.pins import image_of
+from orca.model.spec.service import ContainerImage, ServiceSpec
 
 
 def with_append_only_file(spec: ServiceSpec, record: ServiceRecord, image: LocalImage | None) -> ServiceSpec:

@@ -15,7 +15,7 @@ from node.mesh.length_prefixed_stream import FrameStream
 from node.mesh.message_decoder import reader
 from node.mesh.stream_purpose import Purpose
 from orca.errors import NotAvailableError, OrcaError, PeerProtocolError
-from orca.model.failover import WriteHold
+from orca.model.failover.settings import WriteHold
 from orca.model.ids import NodeId, ServiceId
 
 type OnProgress = Callable[[], Awaitable[None]]

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from node.app_data.replication.messages import Increment
-from orca.model.failover import SnapshotId
+from orca.model.failover.reports import SnapshotId
 
 JOURNAL_S: Final = 2.0
 JOURNAL_BYTES: Final = 4 * 2**20

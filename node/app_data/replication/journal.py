@@ -12,11 +12,11 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from consensus.state.failover_records import FailoverPhase
+from consensus.state.records.failover import FailoverPhase
 from node.app_data.pool.member_record import MemberRecord
 from node.app_data.replication.increments import following
 from node.app_data.replication.messages import Increment, Inventory, Offer
-from orca.model.failover import CopyFault, CopyReport, SnapshotId
+from orca.model.failover.reports import CopyFault, CopyReport, SnapshotId
 
 REPLAY_AFTER_S: Final = 3.0
 """The owner's silence after which a standby replays. A takeover begins later, and so need not wait for that."""

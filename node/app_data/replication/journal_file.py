@@ -9,8 +9,8 @@ import msgspec
 from node.app_data.replication.messages import Increment
 from node.runtime.volume_directory import write_durably
 from node.store.raft_log_records import STEP_BYTES, VERSION, check_tail, encode_record, read_records
-from orca.atomic_files import sync_directory
 from orca.errors import ConflictError
+from orca.host.atomic_files import sync_directory
 
 _INCREMENTS: Final = 1
 """The only kind of record. It has the increments of one offer."""

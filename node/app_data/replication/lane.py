@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from node.app_data.replication.pace import Pace
-from orca.model.failover import SnapshotId
+from orca.model.failover.reports import SnapshotId
 from orca.model.units import WallMs
 
 STILL_S: Final = 5.0

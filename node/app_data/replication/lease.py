@@ -8,9 +8,10 @@ from typing import Final
 from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
-from consensus.state.failover_records import FailoverGroup, FailoverPhase
+from consensus.state.records.failover import FailoverGroup, FailoverPhase
 from node.app_data.replication.messages import Inventory
-from orca.model.failover import CopyReport, WriteHold
+from orca.model.failover.reports import CopyReport
+from orca.model.failover.settings import WriteHold
 
 LEASE_S: Final = 1.0
 """Far less than it takes to give an owner up, so that the takeover from a dead one never waits for a lease."""

@@ -7,7 +7,7 @@ import msgspec
 
 from node.app_data.pool.history_record import Pin
 from node.mesh.message_decoder import reader
-from orca.model.failover import SnapshotId
+from orca.model.failover.reports import SnapshotId
 from orca.model.ids import NodeId, ProjectName
 from orca.model.units import WallMs
 

@@ -18,7 +18,7 @@ from node.app_data.replication.replay_stream import stream_of
 from node.app_data.replication.send_stream.writer import SnapshotWriter
 from node.app_data.volumes.transfer.local_volumes import on_disk
 from orca.errors import ConflictError, OrcaError
-from orca.model.failover import SnapshotId
+from orca.model.failover.reports import SnapshotId
 from orca.version import VERSION
 
 _log = structlog.get_logger("orca.storage")

@@ -7,7 +7,7 @@ progresses, because a limit on the total time would fail every response for as l
 import math
 from typing import Final
 
-from orca.model.failover import HoldDelay
+from orca.model.failover.reports import HoldDelay
 
 SLOW_S: Final = 5.0
 REMEMBERED_S: Final = 120.0

@@ -23,11 +23,11 @@ from node.app_data.replication.record_changes import rejection_of, with_offered,
 from node.app_data.replication.replay_stream import stream_of
 from node.app_data.replication.send_stream.writer import SnapshotWriter
 from node.app_data.volumes.transfer.local_volumes import on_disk
-from node.core.system_calls import sync_file_system_of
-from node.core.wakeup import Wakeup
+from node.core.host.system_calls import sync_file_system_of
+from node.core.tasks.wakeup import Wakeup
 from node.mesh.chunk_stream import ChunkStream
 from orca.errors import ConflictError, NodeUnreachableError, OrcaError
-from orca.model.failover import SnapshotId
+from orca.model.failover.reports import SnapshotId
 from orca.model.units import WallMs
 
 FULL_STREAM_BYTES_MAX: Final = 8 * 2**20

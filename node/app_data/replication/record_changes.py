@@ -4,12 +4,12 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
-from consensus.state.failover_records import FailoverPhase
+from consensus.state.records.failover import FailoverPhase
 from node.app_data.history.retention import compacted
 from node.app_data.pool.history_record import History, Pin
 from node.app_data.pool.member_record import Holdings, MemberRecord
 from node.app_data.replication.messages import Increment, Offer
-from orca.model.failover import SnapshotId
+from orca.model.failover.reports import SnapshotId
 from orca.model.ids import NodeId
 from orca.model.units import WallMs
 

@@ -17,9 +17,9 @@ from node.app_data.replication.messages import Increment
 from node.app_data.replication.record_changes import with_taken
 from node.app_data.replication.shipping import Shipping
 from node.app_data.volumes.transfer.local_volumes import on_disk
-from orca.clock_rng_ids import Clock
-from orca.model.failover import SnapshotId
+from orca.model.failover.reports import SnapshotId
 from orca.model.units import WallMs
+from orca.timing.clock_rng_ids import Clock
 
 
 class LeasedData(NamedTuple):

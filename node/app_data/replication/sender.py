@@ -14,7 +14,7 @@ import msgspec
 import trio
 from msgspec.structs import replace
 
-from consensus.state.failover_records import FailoverGroup
+from consensus.state.records.failover import FailoverGroup
 from node.app_data.pool.member_record import MemberRecord
 from node.app_data.pool.member_store import MemberStore, UnreadableSnapshotError
 from node.app_data.replication.lane import Lane
@@ -23,16 +23,16 @@ from node.app_data.replication.record_changes import parent_for
 from node.app_data.replication.rounds import LeasedData, Rounds
 from node.app_data.replication.send_stream.reader import send_extended_stream
 from node.app_data.replication.shipping import Shipping
-from node.core.stoppable_task import StoppableTask
-from node.core.wakeup import Wakeup
+from node.core.tasks.stoppable_task import StoppableTask
+from node.core.tasks.wakeup import Wakeup
 from node.mesh.chunk_stream import ChunkStream
 from node.mesh.driver import Mesh
 from node.mesh.length_prefixed_stream import FrameStream
 from node.mesh.stream_purpose import Purpose
-from orca.clock_rng_ids import Clock
 from orca.errors import ConflictError, NodeUnreachableError, OrcaError
-from orca.model.failover import SnapshotId
+from orca.model.failover.reports import SnapshotId
 from orca.model.ids import NodeId
+from orca.timing.clock_rng_ids import Clock
 
 RESPONSE_TIMEOUT_S: Final = 10.0
 STALL_TIMEOUT_S: Final = 600.0

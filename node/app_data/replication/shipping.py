@@ -20,7 +20,7 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from consensus.state.failover_records import FailoverGroup, FailoverPhase
+from consensus.state.records.failover import FailoverGroup, FailoverPhase
 from node.app_data.pool.member_record import MemberRecord
 from node.app_data.replication.gathering import Gathering
 from node.app_data.replication.increments import Increments, PatchAttempts, following
@@ -28,10 +28,11 @@ from node.app_data.replication.lane import Lane, Round
 from node.app_data.replication.messages import Increment, Inventory, Offer, Standing, standing_of
 from node.app_data.replication.pace import Pace
 from node.app_data.replication.wear_limit import WearLimit
-from orca.backoff import Backoff
-from orca.model.failover import CopyFault, CopyReport, SnapshotId, WriteHold
+from orca.model.failover.reports import CopyFault, CopyReport, SnapshotId
+from orca.model.failover.settings import WriteHold
 from orca.model.ids import NodeId
 from orca.model.units import WallMs
+from orca.timing.backoff import Backoff
 
 HISTORY_CHECK_S: Final = 10.0
 """The least time between looks for writes without a standby, when snapshots only serve the history."""

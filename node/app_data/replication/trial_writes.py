@@ -6,7 +6,7 @@ than the owner. Nor can an owner with one standby tell which of the two is slow.
 
 from typing import Final
 
-from consensus.state.failover_records import FailoverGroup
+from consensus.state.records.failover import FailoverGroup
 from node.app_data.pool.member_record import MemberRecord
 from node.app_data.replication.pace import Pace
 

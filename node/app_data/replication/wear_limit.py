@@ -7,8 +7,8 @@ requests still share the rounds.
 import math
 from typing import Final
 
-from orca.model.failover import WEAR_BYTES_PER_HOUR
-from orca.token_bucket import TokenBucket
+from orca.model.failover.reports import WEAR_BYTES_PER_HOUR
+from orca.timing.token_bucket import TokenBucket
 
 BYTES_PER_S: Final = WEAR_BYTES_PER_HOUR / 3600
 ROUND_BYTES_MAX: Final = 2 * 2**20

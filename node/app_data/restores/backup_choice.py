@@ -7,7 +7,7 @@ from node.app_data.backups.repository.stored_volumes import WantedVolume, source
 from node.app_data.backups.repository.wal_archive import Lineage
 from orca.errors import NotFoundError
 from orca.model.ids import ProjectName
-from orca.model.restore import VolumeSource
+from orca.model.restores.views import VolumeSource
 from orca.model.units import WallMs
 
 

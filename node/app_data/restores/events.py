@@ -4,15 +4,15 @@ from collections.abc import Iterable, Iterator
 from typing import Final
 
 from consensus.state.cluster import ClusterState
-from consensus.state.releases import services_of
-from consensus.state.restore_records import ProjectRestore
-from consensus.state.update_queries import is_rehearsal
+from consensus.state.queries.services.releases import services_of
+from consensus.state.queries.updates.status import is_rehearsal
+from consensus.state.records.restores import ProjectRestore
 from node.app_data.conditions import Condition, ConditionEvents, Key
-from node.core.event_identity import EventDraft
-from orca.backup_times import format_time
-from orca.model.event import EventKind, NodeEvent, Severity
+from node.core.monitoring.event_identity import EventDraft
+from orca.messages.times import format_time
+from orca.model.events import EventKind, NodeEvent, Severity
 from orca.model.ids import ProjectName, ServiceId, split_service_id
-from orca.model.restore import RestorePhase
+from orca.model.restores.views import RestorePhase
 
 STALLED: Final = Condition(
     EventKind.RESTORE_STALLED, EventKind.RESTORE_RESUMED, Severity.ERROR, 180.0, "is no longer stalled"

@@ -9,19 +9,19 @@ import trio
 
 from consensus.state.cluster import ClusterState
 from consensus.state.commands.restores import ReportRestore
-from consensus.state.releases import services_of
-from consensus.state.restore_records import ProjectRestore
-from consensus.state.volume_groups import allocations_using
+from consensus.state.queries.services.releases import services_of
+from consensus.state.queries.volumes.groups import allocations_using
+from consensus.state.records.restores import ProjectRestore
 from node.app_data.backups.repository.runner import RepositoryRunner
 from node.app_data.history.stopping_replicas import wait_for_stopping_replicas
 from node.app_data.restores.repository_sources import RepositorySources
-from node.core.observed_state import ObservedTable
-from node.core.wakeup import Wakeup
+from node.core.state.observed_state import ObservedTable
+from node.core.tasks.wakeup import Wakeup
 from orca.errors import ConflictError, NodeUnreachableError, NotAvailableError, OrcaError
-from orca.model.allocation import TERMINAL_PHASES
-from orca.model.failover import WriteHold
+from orca.model.failover.settings import WriteHold
 from orca.model.ids import ProjectName, display_name
-from orca.model.restore import RestorePhase, VolumeSource
+from orca.model.replicas.allocation import TERMINAL_PHASES
+from orca.model.restores.views import RestorePhase, VolumeSource
 
 POLL_S: Final = 0.2
 RETRY_S: Final = 3.0

@@ -4,7 +4,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Final
 
-from consensus.state.backup_queries import primary_of
+from consensus.state.queries.backups import primary_of
 from node.app_data.backups.coverage import mounts_by_volume
 from node.app_data.backups.repository.catalog import Manifest
 from node.app_data.backups.repository.peer_rpc import FindFiles, WriteVolume
@@ -17,7 +17,7 @@ from node.app_data.backups.volumes import VolumeBackups
 from node.app_data.restores.backup_choice import latest_part, named_backup, own_backups, time_of_backup
 from orca.errors import NotFoundError, OrcaError
 from orca.model.ids import NodeId, ProjectName
-from orca.model.restore import RestorePhase, RestorePoint, SourceKind, VolumeSource
+from orca.model.restores.views import RestorePhase, RestorePoint, SourceKind, VolumeSource
 from orca.model.units import WallMs
 
 AMBIGUOUS_TIME: Final = "a clock was set back over this time, so the data may be older or newer than it says; check it"

@@ -6,23 +6,23 @@ from typing import Final, NamedTuple
 
 import trio
 
-from consensus.state.backup_queries import item_name
 from consensus.state.cluster import ClusterState
-from consensus.state.failover_records import FailoverGroup
-from consensus.state.returning_volumes import may_return_to_pool
-from consensus.state.volume_groups import is_inside
-from consensus.state.volume_queries import slots_of
+from consensus.state.queries.backups import item_name
+from consensus.state.queries.restores.returning_volumes import may_return_to_pool
+from consensus.state.queries.volumes.groups import is_inside
+from consensus.state.queries.volumes.locations import slots_of
+from consensus.state.records.failover import FailoverGroup
 from node.app_data.backups.coverage import holders, specs_in_use
 from node.app_data.backups.repository.stored_volumes import WantedVolume
 from node.app_data.history.rpc import FindSnapshot, FoundSnapshot, HistoryRpc, PinForRelease
 from node.app_data.restores.repository_sources import AMBIGUOUS_TIME, RepositorySources
-from orca.clock_rng_ids import Clock
 from orca.errors import NotAvailableError, OrcaError
 from orca.model.ids import ProjectName
-from orca.model.restore import SourceKind, VolumeSource
-from orca.model.spec import ServiceSpec
-from orca.model.storage import Volume, written_volumes
+from orca.model.restores.views import SourceKind, VolumeSource
+from orca.model.spec.service import ServiceSpec
 from orca.model.units import WallMs
+from orca.model.volumes.storage import Volume, written_volumes
+from orca.timing.clock_rng_ids import Clock
 
 SAME_INSTANT_MS: Final = 15_000
 """A snapshot is faster, and has all volumes from one instant. The repository's data must be this much later."""

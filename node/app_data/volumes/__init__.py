@@ -1,4 +1,4 @@
-"""Protect application data on this node. `orca.model.storage` defines what counts as a volume.
+"""Protect application data on this node. `orca.model.volumes.storage` defines what counts as a volume.
 
 The replicated state records where each volume is; the scheduler places replicas there and stops a writer before its
 replacement starts. This package connects those records to the disks:

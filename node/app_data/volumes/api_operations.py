@@ -8,10 +8,10 @@ from msgspec.structs import replace
 from consensus.driver import ReplicaDriver
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import AcceptEmptyVolumes, ReserveVolumes
-from consensus.state.handlers.volumes import give_up_losses, reserve_volumes
-from consensus.state.schema_gates import SchemaGate
-from consensus.state.volume_groups import is_inside
-from consensus.state.volume_queries import describe_losses, losses_of
+from consensus.state.handlers.volumes.locations import give_up_losses, reserve_volumes
+from consensus.state.queries.volumes.groups import is_inside
+from consensus.state.queries.volumes.locations import describe_losses, losses_of
+from consensus.state.schema_changes import SchemaGate
 from node.app_data.volumes.bind_path_inspection import Findings
 from node.app_data.volumes.bind_planner import StoragePlan, bind_paths, plan_storage
 from node.app_data.volumes.external_volume_planner import plan_links, survey_keys, without_exact_names
@@ -19,19 +19,15 @@ from node.app_data.volumes.project_directories import DirectoryFinder
 from node.app_data.volumes.scaling_checks import review_scaling
 from node.app_data.volumes.seeding import SeedRequest
 from node.app_data.volumes.sent_files.deploy_review import AskNode, review_files
-from node.core.proposer import raise_if_rejected
-from orca.clock_rng_ids import Clock
+from node.core.state.proposer import raise_if_rejected
 from orca.errors import ConflictError, InvalidRequestError
+from orca.model.access.roles_and_ca_states import Author
 from orca.model.ids import BlobDigest, NodeId, ProjectName, RequestId, ServiceId, display_name
-from orca.model.roles_and_ca_states import Author
 from orca.model.sources.directories import NO_FILES, DirectoriesReply, DirectoriesRequest, Seed, SentBlob
 from orca.model.sources.sent_files import files_labels
-from orca.model.spec import ServiceSpec
-from orca.model.storage import (
-    local_volumes,
-    pinned_volumes,
-    volumes_of,
-)
+from orca.model.spec.service import ServiceSpec
+from orca.model.volumes.storage import local_volumes, pinned_volumes, volumes_of
+from orca.timing.clock_rng_ids import Clock
 
 
 class ProjectFiles(NamedTuple):

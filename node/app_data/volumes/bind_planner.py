@@ -10,10 +10,10 @@ from consensus.scheduler.placement.feasible import check_node, check_static_fit
 from consensus.scheduler.placement.service_groups import Group, find_groups
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import Reservation
-from consensus.state.host_ties import home_of
-from consensus.state.volume_groups import is_inside
-from consensus.state.volume_queries import data_nodes, describe_losses
-from consensus.state.volume_sharing import Sharing, sharing_of
+from consensus.state.queries.services.host_ties import home_of
+from consensus.state.queries.volumes.groups import is_inside
+from consensus.state.queries.volumes.locations import data_nodes, describe_losses
+from consensus.state.queries.volumes.sharing import Sharing, sharing_of
 from node.app_data.volumes.bind_path_inspection import Findings
 from node.app_data.volumes.mount_changes import (
     check_replacements,
@@ -25,12 +25,12 @@ from node.app_data.volumes.mount_changes import (
 from node.app_data.volumes.scaling_checks import review_scaling
 from node.runtime.bind_source_inspection import PathInfo, PathKind
 from orca.errors import ConflictError
-from orca.model.allocation import DesiredStatus
 from orca.model.ids import NodeId, display_name
-from orca.model.job_derivation import is_run
+from orca.model.replicas.allocation import DesiredStatus
 from orca.model.sources.directories import Seed
-from orca.model.spec import MountKind, MountSpec, ServiceSpec, template_of
-from orca.model.storage import (
+from orca.model.spec.job_derivation import is_run
+from orca.model.spec.service import MountKind, MountSpec, ServiceSpec, template_of
+from orca.model.volumes.storage import (
     Volume,
     local_volumes,
     needs_exclusive_data,

@@ -7,13 +7,19 @@ import trio
 
 from consensus.driver import ReplicaDriver
 from consensus.state.commands import Reservation, ReserveVolumes
-from consensus.state.schema_gates import SchemaGate
-from node.core.proposer import raise_if_rejected
-from orca.clock_rng_ids import Clock
+from consensus.state.schema_changes import SchemaGate
+from node.core.state.proposer import raise_if_rejected
 from orca.errors import ConflictError, InvalidRequestError, NotAvailableError, OrcaError
-from orca.model.compose_project_view import Adoption, AdoptRequest, ComposeContainer, ComposeProjectReply, VolumeLink
 from orca.model.ids import NodeId, ProjectName, ServiceId, dns_label
-from orca.model.storage import is_system_path, volumes_of
+from orca.model.projects.compose_adoption import (
+    Adoption,
+    AdoptRequest,
+    ComposeContainer,
+    ComposeProjectReply,
+    VolumeLink,
+)
+from orca.model.volumes.storage import is_system_path, volumes_of
+from orca.timing.clock_rng_ids import Clock
 
 if TYPE_CHECKING:
     from node.runtime.docker.compose_projects import ComposeProjects

@@ -1,10 +1,10 @@
-"""Unpack a config bundle (`orca.model.config_bundle`). Blocking; call it from a thread."""
+"""Unpack a config bundle (`orca.model.spec.config_bundle`). Blocking; call it from a thread."""
 
 import os
 import tempfile
 from pathlib import Path
 
-from orca.model.config_bundle import BundleEntry, EntryKind, decode_bundle
+from orca.model.spec.config_bundle import BundleEntry, EntryKind, decode_bundle
 
 
 def unpack_bundle(bundle: Path, destination: Path) -> None:

@@ -13,13 +13,13 @@ from consensus.scheduler.placement.capacity import NodeTable
 from consensus.scheduler.placement.feasible import check_static_fit
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import Reservation
-from consensus.state.volume_records import VolumeRecord
+from consensus.state.records.volumes import VolumeRecord
 from node.app_data.volumes.bind_path_inspection import Findings
 from orca.errors import ForbiddenError
 from orca.model.ids import NodeId
-from orca.model.mount_options import MountOptions
-from orca.model.spec import MountSpec, ServiceSpec
-from orca.model.storage import Volume, volumes_of
+from orca.model.spec.mount_options import MountOptions
+from orca.model.spec.service import MountSpec, ServiceSpec
+from orca.model.volumes.storage import Volume, volumes_of
 
 
 class Links(msgspec.Struct, kw_only=True):

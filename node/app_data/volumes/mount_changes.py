@@ -6,16 +6,16 @@ from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import Reservation
-from consensus.state.volume_groups import owners
-from consensus.state.volume_sharing import holder_name
+from consensus.state.queries.volumes.groups import owners
+from consensus.state.queries.volumes.sharing import holder_name
 from node.app_data.volumes.bind_path_inspection import Findings
 from node.runtime.bind_source_inspection import PathInfo
 from node.runtime.volume_identity import Fingerprint
 from orca.errors import ConflictError
 from orca.model.ids import NodeId, display_name
-from orca.model.spec import ServiceSpec
-from orca.model.storage import Volume, VolumeKind, local_volumes, pinned_volumes, volumes_of, written_volumes
-from orca.model.volume_use import is_database_volume
+from orca.model.spec.service import ServiceSpec
+from orca.model.volumes.storage import Volume, VolumeKind, local_volumes, pinned_volumes, volumes_of, written_volumes
+from orca.model.volumes.use import is_database_volume
 
 
 def previous_volumes(state: ClusterState, spec: ServiceSpec) -> dict[str, Volume]:

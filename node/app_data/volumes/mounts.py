@@ -12,16 +12,16 @@ from consensus.state.commands import ReportMissingVolume
 from node.app_data.backups.volumes import VolumeData
 from node.app_data.volumes.config_bundles import unpack_bundle
 from node.app_data.volumes.start_check import has_own_data, is_changing_place
-from node.core.proposer import Log
+from node.core.state.proposer import Log
 from node.runtime.bind_source_inspection import inspect_path
 from node.runtime.bind_sources import BindSources
-from orca.clock_rng_ids import Clock
 from orca.errors import ConflictError, NotAvailableError, OrcaError
-from orca.model.allocation import Allocation
+from orca.host.safe_paths import Directory
 from orca.model.ids import AllocationId, BlobDigest, NodeId, ProjectName, dns_label
+from orca.model.replicas.allocation import Allocation
 from orca.model.sources.sent_files import files_labels
-from orca.model.spec import MountKind, MountSpec, RuntimeKind, ServiceSpec
-from orca.model.storage import (
+from orca.model.spec.service import MountKind, MountSpec, RuntimeKind, ServiceSpec
+from orca.model.volumes.storage import (
     Volume,
     image_mounts,
     is_optional_host_file,
@@ -31,7 +31,7 @@ from orca.model.storage import (
     volumes_of,
     written_volumes,
 )
-from orca.safe_paths import Directory
+from orca.timing.clock_rng_ids import Clock
 
 REPORT_TIMEOUT_S: Final = 5.0
 

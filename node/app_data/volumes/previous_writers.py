@@ -9,14 +9,14 @@ from typing import Final
 import trio
 
 from consensus.state.cluster import ClusterState
-from consensus.state.volume_writers import WrittenData, held_data, written_data
-from node.core.observed_state_watch import WatchedObservedTable
+from consensus.state.queries.volumes.writers import WrittenData, held_data, written_data
+from node.core.state.observed_state_watch import WatchedObservedTable
 from node.runtime.bind_source_inspection import inspect_path
 from orca.errors import NotAvailableError
-from orca.model.allocation import TERMINAL_PHASES, Allocation, DesiredStatus
 from orca.model.ids import display_name
-from orca.model.spec import ServiceSpec
-from orca.model.storage import needs_exclusive_data
+from orca.model.replicas.allocation import TERMINAL_PHASES, Allocation, DesiredStatus
+from orca.model.spec.service import ServiceSpec
+from orca.model.volumes.storage import needs_exclusive_data
 
 WAIT_S: Final = 30.0
 """Allowed on top of the old replica's own timeouts. The start then fails and is retried, which shows the reason."""

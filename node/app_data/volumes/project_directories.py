@@ -15,15 +15,15 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
 from consensus.state.cluster import ClusterState
-from consensus.state.releases import services_of
-from consensus.state.volume_groups import is_inside
-from consensus.state.volume_records import VolumeRecord
+from consensus.state.queries.services.releases import services_of
+from consensus.state.queries.volumes.groups import is_inside
+from consensus.state.records.volumes import VolumeRecord
 from node.app_data.volumes.bind_path_inspection import Findings
 from node.runtime.bind_source_inspection import PathInfo
 from orca.errors import ConflictError
 from orca.model.ids import ProjectName
 from orca.model.sources.directories import DirectoriesRequest, ProjectDirectory, RelativeDirectory
-from orca.model.storage import volumes_of
+from orca.model.volumes.storage import volumes_of
 
 
 @dataclass

@@ -8,13 +8,13 @@ import re
 from collections.abc import Collection, Iterator, Sequence
 
 from consensus.state.cluster import ClusterState
-from consensus.state.volume_records import VolumeRecord
-from consensus.state.volume_writers import engine_name_of, is_same_image
+from consensus.state.queries.volumes.writers import engine_name_of, is_same_image
+from consensus.state.records.volumes import VolumeRecord
 from orca.model.ids import ProjectName, ServiceId, display_name, split_service_id
-from orca.model.image_pin import image_of
-from orca.model.job_derivation import is_run
-from orca.model.spec import ServiceSpec
-from orca.model.storage import Volume, VolumeKind, image_volume_name, pinned_volumes
+from orca.model.images.pins import image_of
+from orca.model.spec.job_derivation import is_run
+from orca.model.spec.service import ServiceSpec
+from orca.model.volumes.storage import Volume, VolumeKind, image_volume_name, pinned_volumes
 
 
 def rename_warnings(

@@ -3,8 +3,8 @@
 from collections.abc import Iterator
 
 from consensus.state.cluster import ClusterState
-from consensus.state.volume_groups import owners
-from consensus.state.volume_sharing import (
+from consensus.state.queries.volumes.groups import owners
+from consensus.state.queries.volumes.sharing import (
     Sharing,
     common_volumes,
     describe_split,
@@ -15,8 +15,8 @@ from consensus.state.volume_sharing import (
 )
 from orca.errors import ConflictError
 from orca.model.ids import display_name
-from orca.model.spec import ServiceSpec
-from orca.model.storage import Volume, VolumeKind, pinned_volumes, written_volumes
+from orca.model.spec.service import ServiceSpec
+from orca.model.volumes.storage import Volume, VolumeKind, pinned_volumes, written_volumes
 
 _ONE_PER_NODE = "`placement.replicas_per_node_max = 1` (Compose: `deploy.placement.max_replicas_per_node: 1`)"
 

@@ -19,13 +19,13 @@ from node.mesh.rpc import Rpc
 from node.mesh.stream_purpose import Purpose
 from node.runtime.volume_directory import sync_file_system
 from node.store.blobs import BlobStore
-from orca.atomic_files import sync_directory
 from orca.errors import InvalidRequestError, NotAvailableError
+from orca.host.atomic_files import sync_directory
+from orca.host.safe_paths import Directory
+from orca.host.tar_extraction import extract
 from orca.model.ids import BlobDigest, NodeId
-from orca.model.replica_path import Placement
+from orca.model.replicas.paths import Placement
 from orca.model.sources.directories import ROOT_SUFFIX
-from orca.safe_paths import Directory
-from orca.tar_extraction import extract
 
 TIMEOUT_S: Final = 240.0
 

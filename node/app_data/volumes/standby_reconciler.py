@@ -5,11 +5,11 @@ from typing import Final
 import trio
 
 from consensus.driver import ReplicaDriver
-from consensus.state.declared_standbys import standby_changes
+from consensus.state.queries.volumes.declared_file_standbys import standby_changes
 from node.app_data.volumes.volume_operations import VolumeOperations
-from node.core.wakeup import Wakeup
+from node.core.tasks.wakeup import Wakeup
 from orca.errors import OrcaError
-from orca.model.roles_and_ca_states import Author
+from orca.model.access.roles_and_ca_states import Author
 
 _CHECK_S: Final = 2.0
 _AUTHOR: Final = Author(actor="standby")

@@ -1,11 +1,11 @@
 """Check that a replica is about to start on its own data. No I/O; shared with the simulator."""
 
 from consensus.state.cluster import ClusterState
-from consensus.state.failover_records import UNATTACHED
-from consensus.state.volume_queries import must_have_files
+from consensus.state.queries.volumes.locations import must_have_files
+from consensus.state.records.failover import UNATTACHED
 from node.runtime.volume_identity import Fingerprint, is_same_volume
 from orca.model.ids import NodeId
-from orca.model.storage import Volume
+from orca.model.volumes.storage import Volume
 
 
 def has_own_data(state: ClusterState, node: NodeId, volume: Volume, found: str) -> bool:

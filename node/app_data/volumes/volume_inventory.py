@@ -7,9 +7,9 @@ from typing import Final
 import msgspec
 import trio
 
-from consensus.state.preview_names import is_within
-from consensus.state.transfer_records import VolumeRef
-from consensus.state.volume_groups import owners, reference
+from consensus.state.queries.access.preview_names import is_within
+from consensus.state.queries.volumes.groups import owners, reference
+from consensus.state.records.volume_transfers import VolumeRef
 from node.app_data.volumes.transfer.context import TransferContext
 from node.app_data.volumes.transfer.local_volumes import LocalVolume, disk_usage, on_disk
 from node.mesh.message_decoder import reader

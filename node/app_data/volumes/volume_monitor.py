@@ -11,8 +11,7 @@ import trio
 from consensus.driver import ReplicaDriver
 from consensus.state.commands import ConfirmVolume, ReportMissingVolume
 from consensus.state.commands.base import OLDEST_WORKING_SCHEMA
-from consensus.state.service_table import has_mounts
-from consensus.state.volume_queries import (
+from consensus.state.queries.volumes.locations import (
     Loss,
     describe_losses,
     has_moved_away,
@@ -20,23 +19,24 @@ from consensus.state.volume_queries import (
     may_reappear,
     slots_of,
 )
+from consensus.state.tables.services import has_mounts
 from node.app_data.backups.restore_locks import RestoreLocks
 from node.app_data.backups.volumes import VolumeData
 from node.app_data.volumes.mounts import EngineVolumes, take_fingerprint
 from node.app_data.volumes.start_check import has_own_data, is_emptied
-from node.core.observed_state_watch import WatchedObservedTable
-from node.core.proposer import raise_if_rejected
+from node.core.state.observed_state_watch import WatchedObservedTable
+from node.core.state.proposer import raise_if_rejected
 from node.runtime.bind_source_inspection import inspect_path
 from node.runtime.volume_identity import Fingerprint, has_returned, is_same_volume, proves_replacement
 from node.store.event_log import EventLog
-from orca.clock_rng_ids import Clock
 from orca.errors import ConflictError, OrcaError
-from orca.model.allocation import Allocation, DesiredStatus, Phase
-from orca.model.event import EventKind, Severity
+from orca.model.events import EventKind, Severity
 from orca.model.ids import AllocationId, BlobDigest, NodeId, ServiceId, display_name
-from orca.model.job_derivation import is_run
-from orca.model.spec import RuntimeKind, ServiceSpec
-from orca.model.storage import Volume, VolumeKind, image_volume_slot, local_volumes, pinned_volumes
+from orca.model.replicas.allocation import Allocation, DesiredStatus, Phase
+from orca.model.spec.job_derivation import is_run
+from orca.model.spec.service import RuntimeKind, ServiceSpec
+from orca.model.volumes.storage import Volume, VolumeKind, image_volume_slot, local_volumes, pinned_volumes
+from orca.timing.clock_rng_ids import Clock
 
 _log = structlog.get_logger("orca.storage")
 PAUSE_S: Final = 0.2

@@ -13,30 +13,30 @@ from consensus.state.commands.volume_transfers import (
     RemoveVolume,
     SetStandby,
 )
-from consensus.state.declared_standbys import declaring_service
 from consensus.state.handlers.results_and_validation import CommandRejected
-from consensus.state.handlers.volume_standbys import require_copyable
-from consensus.state.preview_names import is_within
-from consensus.state.replicated_data.lookup import failover_group_of, transfer_conflict
-from consensus.state.transfer_queries import BEFORE_SWITCH, active_moves, standbys_of
-from consensus.state.transfer_records import StandbyRecord
-from consensus.state.volume_groups import VolumeGroup, added_volumes, group_of, owners
-from consensus.state.volume_links import move_conflict, removal_conflict
-from consensus.state.volume_records import VolumeRecord
-from consensus.state.volume_sharing import Sharing, holder_name, sharing_of
+from consensus.state.handlers.volumes.file_standbys import require_copyable
+from consensus.state.queries.access.preview_names import is_within
+from consensus.state.queries.replicated_data.lookup import failover_group_of, transfer_conflict
+from consensus.state.queries.volume_transfers import BEFORE_SWITCH, active_moves, standbys_of
+from consensus.state.queries.volumes.declared_file_standbys import declaring_service
+from consensus.state.queries.volumes.groups import VolumeGroup, added_volumes, group_of, owners
+from consensus.state.queries.volumes.links import move_conflict, removal_conflict
+from consensus.state.queries.volumes.sharing import Sharing, holder_name, sharing_of
+from consensus.state.records.volume_transfers import StandbyRecord
+from consensus.state.records.volumes import VolumeRecord
 from node.app_data.volumes.transfer.context import TransferContext
 from node.app_data.volumes.volume_inventory import Inventory, InventoryRequest, VolumeInventory
 from node.app_data.volumes.volume_views import Sizes, volume_views
 from node.cluster.node_admin_and_placement import find_node
-from node.core.proposer import Proposer
-from node.core.state_freshness import StateReader
+from node.core.state.freshness import StateReader
+from node.core.state.proposer import Proposer
 from orca.errors import ConflictError, InvalidRequestError, NotFoundError
+from orca.model.access.roles_and_ca_states import Author
 from orca.model.ids import NodeId, RequestId, ServiceId, display_name
-from orca.model.roles_and_ca_states import Author
-from orca.model.spec import RuntimeKind
-from orca.model.storage import pinned_volumes
+from orca.model.spec.service import RuntimeKind
 from orca.model.units import WallMs
-from orca.model.volume_view import (
+from orca.model.volumes.storage import pinned_volumes
+from orca.model.volumes.views import (
     STANDBY_INTERVAL_S,
     STANDBY_PAUSE_MAX_S,
     MoveRequest,

@@ -5,15 +5,15 @@ from collections.abc import Iterator, Mapping
 from consensus.scheduler.context import SchedulingContext
 from consensus.scheduler.moves.volume_moves import move_message
 from consensus.state.cluster import ClusterState
-from consensus.state.replicated_data.lookup import failover_group_of, group_of_volumes
-from consensus.state.transfer_queries import active_moves, stale_at_ms, standbys_of
-from consensus.state.transfer_records import Cleanup, LeftoverRecord, MoveRecord, StandbyRecord
-from consensus.state.volume_links import removal_conflict
-from consensus.state.volume_records import VolumeRecord
-from consensus.state.volume_sharing import describe_split, is_split
+from consensus.state.queries.replicated_data.lookup import failover_group_of, group_of_volumes
+from consensus.state.queries.volume_transfers import active_moves, stale_at_ms, standbys_of
+from consensus.state.queries.volumes.links import removal_conflict
+from consensus.state.queries.volumes.sharing import describe_split, is_split
+from consensus.state.records.volume_transfers import Cleanup, LeftoverRecord, MoveRecord, StandbyRecord
+from consensus.state.records.volumes import VolumeRecord
 from orca.model.ids import NodeId, ProjectName, ServiceId
-from orca.model.storage import Volume, volumes_of
-from orca.model.volume_view import (
+from orca.model.volumes.storage import Volume, volumes_of
+from orca.model.volumes.views import (
     LeftoverView,
     StandbyView,
     VolumeLocationView,

@@ -10,14 +10,13 @@ from node.api.permissions import ADMIN, VIEWER, Permission, Scope
 from node.api.query_param_types import ForceQuery
 from node.api.routing import CHANGE_ERRORS, WRITE_ERRORS, BodyKind, Call, NoBody, NoQuery, route
 from node.cluster.pki.api_operations import PkiService
-from node.core.state_freshness import StateReader
+from node.core.state.freshness import StateReader
 from orca.errors import (
     ConflictError,
     NotFoundError,
 )
 from orca.http import Response
-from orca.model.ids import TokenId
-from orca.model.token_and_ca_view import (
+from orca.model.access.join_tokens_and_cas import (
     AuthoritiesReply,
     CreateTokenRequest,
     LeaveNodeRequest,
@@ -26,6 +25,7 @@ from orca.model.token_and_ca_view import (
     TokenReply,
     TokensReply,
 )
+from orca.model.ids import TokenId
 
 _route: Final = partial(route, tag="trust")
 

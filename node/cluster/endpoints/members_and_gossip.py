@@ -7,11 +7,11 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from consensus.state.records import NodeRecord
+from consensus.state.records.nodes import NodeRecord
 from node.api.permissions import ADMIN, VIEWER, Permission, Scope
 from node.api.routing import BodyKind, Call, NoBody, NoQuery, route
 from node.cluster.membership import Membership
-from node.core.state_freshness import StateReader
+from node.core.state.freshness import StateReader
 from orca.errors import (
     ConflictError,
     NotAvailableError,
@@ -20,7 +20,7 @@ from orca.errors import (
 )
 from orca.http import Response
 from orca.model.ids import NodeId
-from orca.model.member_view import GossipKeyReply, GossipReply, KeysReply, NodesReply, RotateRequest, UserEventRequest
+from orca.model.nodes.members import GossipKeyReply, GossipReply, KeysReply, NodesReply, RotateRequest, UserEventRequest
 
 _route: Final = partial(route, tag="gossip")
 

@@ -14,7 +14,7 @@ from orca.errors import (
     NotFoundError,
 )
 from orca.model.ids import ProjectName, ServiceName, service_id
-from orca.model.placement_and_drain_view import (
+from orca.model.nodes.placement import (
     CordonRequest,
     DrainRequest,
     LabelRequest,
@@ -22,7 +22,7 @@ from orca.model.placement_and_drain_view import (
     UndrainRequest,
     WhyReply,
 )
-from orca.model.rebalance_view import RebalanceReply, RebalanceRequest
+from orca.model.nodes.rebalancing import RebalanceReply, RebalanceRequest
 
 _NODE: Final = {"node": "the node's name or ID"}
 

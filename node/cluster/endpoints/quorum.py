@@ -11,7 +11,7 @@ from node.api.permissions import ADMIN, VIEWER, Permission, Scope
 from node.api.query_param_types import QuorumQuery
 from node.api.routing import BodyKind, Call, NoBody, NoQuery, route
 from node.cluster.replication.quorum_api_operations import Quorum
-from node.core.state_freshness import StateReader
+from node.core.state.freshness import StateReader
 from orca.errors import (
     ConflictError,
     NotAvailableError,
@@ -19,7 +19,7 @@ from orca.errors import (
     PayloadTooLargeError,
     UnsupportedMediaTypeError,
 )
-from orca.model.quorum_view import QuorumReply, RecoverRequest
+from orca.model.nodes.quorum import QuorumReply, RecoverRequest
 
 LEADER_S: Final = 2.0
 """Timeout for querying the leader; after it, details that only the leader knows are omitted."""

@@ -12,8 +12,8 @@ from node.api.permissions import ADMIN, DEPLOYER, VIEWER, Permission, Scope
 from node.api.query_param_types import SecretQuery, SecretsQuery
 from node.api.routing import CHANGE_ERRORS, WRITE_ERRORS, Call, NoBody, NoQuery, route
 from node.cluster.secrets import SecretControl
-from node.core.proposer import Proposer
-from node.core.state_freshness import StateReader
+from node.core.state.freshness import StateReader
+from node.core.state.proposer import Proposer
 from orca.client.api import NodeClient
 from orca.errors import (
     ConflictError,
@@ -22,8 +22,8 @@ from orca.errors import (
     NodeUnreachableError,
 )
 from orca.model.ids import SecretId
-from orca.model.secret_view import DataKeyReply, SecretsChangeReply, SecretsReply, SetSecretsRequest
-from orca.model.secrets import split_secret_id
+from orca.model.secrets.references import split_secret_id
+from orca.model.secrets.views import DataKeyReply, SecretsChangeReply, SecretsReply, SetSecretsRequest
 
 _route: Final = partial(route, tag="secrets")
 

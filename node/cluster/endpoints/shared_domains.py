@@ -11,12 +11,12 @@ from consensus.state.commands import ShareDomain, UnshareDomain
 from node.api.caller import Caller
 from node.api.permissions import ADMIN, VIEWER, Permission, Scope
 from node.api.routing import CHANGE_ERRORS, Call, NoBody, NoQuery, route
-from node.core.proposer import Proposer
-from node.core.state_freshness import StateReader
+from node.core.state.freshness import StateReader
+from node.core.state.proposer import Proposer
 from orca.errors import InvalidRequestError
-from orca.model.domains import ANY_DOMAIN, SharedDomain, SharedDomainsReply, ShareDomainRequest, pattern_of
 from orca.model.ids import PROJECT_NAME, ProjectName, RequestId
-from orca.model.spec import RouteSpec
+from orca.model.ingress.domains import ANY_DOMAIN, SharedDomain, SharedDomainsReply, ShareDomainRequest, pattern_of
+from orca.model.spec.service import RouteSpec
 from orca.specs.routes import find_route_faults
 
 _route: Final = partial(

@@ -25,8 +25,8 @@ from orca.errors import (
     RateLimitedError,
     UnauthorizedError,
 )
-from orca.model.session_view import SessionReply
-from orca.model.sso import (
+from orca.model.access.sessions import SessionReply
+from orca.model.access.sso import (
     AuthorizationReply,
     SignInOptionsReply,
     SignInReply,

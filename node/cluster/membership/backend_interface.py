@@ -14,7 +14,7 @@ from gossip.facts import Facts, FactsEvent
 from gossip.serf import RotationEnded
 from gossip.swim_and_serf_messages import Address
 from node.mesh.driver import MeshAddress
-from orca.model.member_view import KeyReport, MemberView
+from orca.model.nodes.members import KeyReport, MemberView
 
 Publish = Callable[[object], None]
 """Receives fact effects (`FactLearned`, `SendFacts`, `SendBulk`) and gossip effects (`Noted`, `NameLost`, `Left`)."""

@@ -11,7 +11,7 @@ from typing import Final
 
 import trio
 
-from node.core.listen_addresses import join_host_port
+from node.core.network.listen_addresses import join_host_port
 from node.mesh.driver import Mesh, MeshAddress
 from node.mesh.length_prefixed_stream import FrameStream
 from node.mesh.rpc import ask_all, exchange

@@ -32,10 +32,10 @@ from node.mesh.driver import MeshAddress
 from node.store.lmdb_environment import Environment
 from node.store.node_identity import Identity
 from orca.build_commit import commit
-from orca.clock_rng_ids import Clock
 from orca.config import GossipSection
 from orca.errors import ConflictError, InvalidRequestError, NotAvailableError, OrcaError
-from orca.model.member_view import KeyReport, MemberView
+from orca.model.nodes.members import KeyReport, MemberView
+from orca.timing.clock_rng_ids import Clock
 from orca.version import VERSION
 
 if TYPE_CHECKING:

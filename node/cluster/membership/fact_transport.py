@@ -14,10 +14,10 @@ import trio
 
 from node.mesh.length_prefixed_stream import FrameStream
 from node.mesh.stream_purpose import Purpose
-from orca.backoff import Backoff
-from orca.clock_rng_ids import Rng
 from orca.errors import OrcaError
 from orca.model.ids import NodeId
+from orca.timing.backoff import Backoff
+from orca.timing.clock_rng_ids import Rng
 
 _log = structlog.get_logger("orca.gossip")
 FRAMES_MAX: Final = 64

@@ -3,7 +3,7 @@
 import msgspec
 
 from orca.model.ids import NodeId
-from orca.model.member_view import MemberState
+from orca.model.nodes.members import MemberState
 
 _ALIVE = frozenset({MemberState.ALIVE, MemberState.SUSPECT, MemberState.LEAVING})
 

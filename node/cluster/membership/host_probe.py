@@ -10,7 +10,7 @@ from typing import Final
 import trio
 
 from consensus.scheduler.placement.relocation_policy import RESTART_GRACE_MS
-from node.core.observed_state_watch import WatchedObservedTable
+from node.core.state.observed_state_watch import WatchedObservedTable
 from node.mesh.driver import MeshAddress
 from orca.model.ids import NodeId
 from orca.model.units import WallMs

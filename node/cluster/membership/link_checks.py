@@ -6,8 +6,8 @@ from typing import Final
 import trio
 
 from node.cluster.membership.link_health import CHECK_TIMEOUT_S, SILENT_S, SLOW_ROUND_TRIP_S, LinkHealth
-from node.core.observed_state import ObservedTable
-from node.core.polling import sleep_until_poll
+from node.core.clock.polling import sleep_until_poll
+from node.core.state.observed_state import ObservedTable
 from node.mesh.driver import Mesh
 from node.mesh.length_prefixed_stream import FrameStream
 from node.mesh.rpc import ask_all, exchange

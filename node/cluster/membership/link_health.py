@@ -13,9 +13,9 @@ import math
 from collections.abc import Mapping
 from typing import Final
 
-from node.core.sick_nodes import LINK_FAILED_S, UNSTEADY_S
+from node.core.state.sick_nodes import LINK_FAILED_S, UNSTEADY_S
 from orca.model.ids import NodeId
-from orca.model.node import NodeFacts
+from orca.model.nodes.facts import NodeFacts
 
 CHECK_TIMEOUT_S: Final = 3.0
 """A check takes a few round trips. A peer that needs longer would keep clients waiting as well."""

@@ -8,8 +8,8 @@ from gossip.swim_and_serf_messages import Address
 from node.cluster.cut_off import cut_off_wording
 from node.cluster.membership.sidecar_failure_detector import SILENT_S
 from node.cluster.membership.tags import name_of
-from node.core.event_identity import Record, Wording
-from orca.model.event import EventKind, Severity
+from node.core.monitoring.event_identity import Record, Wording
+from orca.model.events import EventKind, Severity
 
 _CHANGES: Final = {
     StatusChange.JOINED: (EventKind.MEMBER_JOINED, Severity.INFO, Wording("joined", "joined")),

@@ -5,7 +5,7 @@ from collections.abc import Iterable
 from node.cluster.membership.gossip_node_types import GossipNode
 from node.cluster.membership.tags import CLUSTER_TAG
 from orca.model.ids import NodeId
-from orca.model.member_view import MemberView
+from orca.model.nodes.members import MemberView
 
 
 def cluster_nodes(members: Iterable[MemberView], cluster: str) -> dict[NodeId, GossipNode]:

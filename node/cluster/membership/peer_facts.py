@@ -6,13 +6,13 @@ from typing import ClassVar, Final
 import msgspec
 
 from gossip.facts import FactLearned, FactWritten
-from node.core.callback_hooks import Hook
-from node.core.observed_state import ObservedTable
-from node.core.traffic_report import TrafficReport
+from node.core.monitoring.traffic_report import TrafficReport
+from node.core.state.observed_state import ObservedTable
+from node.core.tasks.callback_hooks import Hook
 from orca.errors import UNREADABLE
-from orca.model.allocation import TERMINAL_PHASES, AllocationStatus
 from orca.model.ids import AllocationId, NodeId, ServiceId
-from orca.model.node import NodeFacts
+from orca.model.nodes.facts import NodeFacts
+from orca.model.replicas.allocation import TERMINAL_PHASES, AllocationStatus
 
 DIAL_FIX: Final = "open that TCP port to the other nodes, or set gossip.advertise to an address that they can reach"
 NODE_KEY: Final = "node"

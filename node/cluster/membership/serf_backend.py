@@ -36,11 +36,11 @@ from node.cluster.membership.views import agent_member_view, key_report
 from node.mesh.driver import MeshAddress
 from node.store.node_identity import Identity
 from orca.build_commit import commit
-from orca.clock_rng_ids import Clock, Rng
 from orca.config import GossipSection
 from orca.errors import ConflictError, ForbiddenError, InvalidRequestError, OrcaError
-from orca.model.member_view import KeyReport, MemberView
+from orca.model.nodes.members import KeyReport, MemberView
 from orca.model.units import Instant
+from orca.timing.clock_rng_ids import Clock, Rng
 
 _log = structlog.get_logger("orca.gossip")
 FIRST_LIST_S: Final = 3.0

@@ -57,21 +57,21 @@ from node.cluster.membership.peer_facts import (
 from node.cluster.membership.sidecar_failure_detector import HEARTBEAT_S, HeartbeatTracker
 from node.cluster.membership.tags import CLUSTER_TAG, is_sidecar, mesh_of, node_of
 from node.cluster.membership.views import key_report, removed_view, silent_view
-from node.core.event_identity import Record
-from node.core.traffic_report import TrafficReport, encode_traffic
+from node.core.monitoring.event_identity import Record
+from node.core.monitoring.traffic_report import TrafficReport, encode_traffic
 from node.mesh.driver import MeshAddress
 from node.mesh.length_prefixed_stream import FrameStream
 from node.store.lmdb_environment import Environment
 from node.store.node_identity import Identity
-from orca.backoff import Backoff
-from orca.clock_rng_ids import Clock
 from orca.config import GossipBackend, GossipSection
 from orca.errors import InvalidRequestError, NotAvailableError, OrcaError
-from orca.model.allocation import AllocationStatus
 from orca.model.ids import AllocationId, NodeId, ServiceId
-from orca.model.member_view import GossipReply, KeyReport, MemberState, MemberView
-from orca.model.node import NodeFacts
+from orca.model.nodes.facts import NodeFacts
+from orca.model.nodes.members import GossipReply, KeyReport, MemberState, MemberView
+from orca.model.replicas.allocation import AllocationStatus
 from orca.model.units import Instant, WallMs
+from orca.timing.backoff import Backoff
+from orca.timing.clock_rng_ids import Clock
 
 _log = structlog.get_logger("orca.gossip")
 # Not `_log`'s methods: looking one up at import would bind it to structlog's default configuration.

@@ -5,9 +5,9 @@ from collections.abc import Iterable
 from typing import Final
 
 from node.cluster.cut_off import cut_off_wording
-from node.core.event_identity import EventDraft, Wording
-from orca.model.event import EventKind, Severity
-from orca.model.member_view import MemberState, MemberView
+from node.core.monitoring.event_identity import EventDraft, Wording
+from orca.model.events import EventKind, Severity
+from orca.model.nodes.members import MemberState, MemberView
 from orca.model.units import Instant
 
 LASTING_MS: Final = 10_000
@@ -18,7 +18,7 @@ RETURN_S: Final = 15.0
 
 
 class SuspicionFilter:
-    """Inspects the member list every few seconds. Several nodes record its events; see `node.core.event_identity`."""
+    """Inspects the member list every few seconds. Several nodes record its events; see `node.core.monitoring.event_identity`."""
 
     def __init__(self) -> None:
         self._reported: set[str] = set()

@@ -12,7 +12,7 @@ from gossip.serf.effects import KeyReport as GossipKeyReport
 from gossip.swim import MemberState as SwimState
 from gossip.swim import MemberView as SwimMember
 from node.cluster.membership.tags import VERSION_TAG, ZONE_TAG, Tagged, name_of, node_of
-from orca.model.member_view import KeyReport, MemberState, MemberView
+from orca.model.nodes.members import KeyReport, MemberState, MemberView
 from orca.model.units import Instant
 
 _STATES: Final = {

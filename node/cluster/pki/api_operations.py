@@ -14,9 +14,9 @@ from consensus.driver import ReplicaDriver
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import Command, CreateJoinToken, RemoveNode, RevokeJoinToken, StopService
 from consensus.state.handlers.nodes import unfinished_replicas
-from consensus.state.records import NodeRecord
-from consensus.state.schema_gates import SchemaGate
-from consensus.state.volume_queries import volumes_on
+from consensus.state.queries.volumes.locations import volumes_on
+from consensus.state.records.nodes import NodeRecord
+from consensus.state.schema_changes import SchemaGate
 from node.cluster.node_admin_and_placement import find_node
 from node.cluster.pki.cluster_ca import cross_sign, encode_key, make_authority
 from node.cluster.pki.data_keys import DataKeys
@@ -27,8 +27,7 @@ from node.cluster.pki.messages import LeaveRequest, Left, Seat, SeatRequest
 from node.cluster.pki.peer_rpc import PkiRpc
 from node.cluster.pki.rotation_policy import ca_rotation_of, signing_authority
 from node.cluster.pki.tls_credentials import NodeCredentials, pem_of
-from node.core.proposer import raise_if_rejected
-from orca.clock_rng_ids import Clock, IdSource
+from node.core.state.proposer import raise_if_rejected
 from orca.errors import (
     ConflictError,
     ForbiddenError,
@@ -38,13 +37,8 @@ from orca.errors import (
     NotFoundError,
     OrcaError,
 )
-from orca.model.allocation import DesiredStatus
-from orca.model.core_api_view import Observation
-from orca.model.ids import NodeId, RequestId, ServiceId, TokenId, display_name
-from orca.model.image_pin import image_of
-from orca.model.join_token import JoinToken, encode_random, short_fingerprint
-from orca.model.roles_and_ca_states import Author
-from orca.model.token_and_ca_view import (
+from orca.model.access.join_token import JoinToken, encode_random, short_fingerprint
+from orca.model.access.join_tokens_and_cas import (
     AuthoritiesReply,
     AuthorityView,
     CreateTokenRequest,
@@ -53,7 +47,13 @@ from orca.model.token_and_ca_view import (
     TokenReply,
     TokensReply,
 )
+from orca.model.access.roles_and_ca_states import Author
+from orca.model.ids import NodeId, RequestId, ServiceId, TokenId, display_name
+from orca.model.images.pins import image_of
+from orca.model.observation import Observation
+from orca.model.replicas.allocation import DesiredStatus
 from orca.model.units import WallMs
+from orca.timing.clock_rng_ids import Clock, IdSource
 
 _log = structlog.get_logger("orca.trust")
 TTL_S_MAX: Final = 30 * 86_400.0

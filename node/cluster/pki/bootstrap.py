@@ -23,9 +23,9 @@ from node.cluster.pki.cluster_ca import (
 from node.cluster.pki.data_keys import DataKeys
 from node.cluster.pki.envelope_encryption import DATA_KEY_BYTES
 from node.cluster.pki.local_key_store import BootstrapKeys, KeyStore, NodeKeys, OwnTrust
-from orca.clock_rng_ids import Clock
 from orca.errors import OrcaError
 from orca.model.ids import ClusterId, RequestId
+from orca.timing.clock_rng_ids import Clock
 
 _log = structlog.get_logger("orca.trust")
 RETRY_S: Final = 1.0

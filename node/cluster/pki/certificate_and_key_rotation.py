@@ -17,7 +17,7 @@ from msgspec import UNSET
 from consensus.driver import ReplicaDriver
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import ChangeSettings, Command, DropAuthority, SetSigningAuthority, WrapDataKey
-from consensus.state.records import CertificateRecord
+from consensus.state.records.nodes import CertificateRecord
 from node.cluster.membership import Membership
 from node.cluster.pki.api_names import permitted_names
 from node.cluster.pki.certificate_issuer import Issuer
@@ -30,14 +30,14 @@ from node.cluster.pki.peer_rpc import PkiRpc
 from node.cluster.pki.renewal_policy import CLOCK_CHECK_S, due_at_ms, retry_s
 from node.cluster.pki.rotation_policy import ca_rotation_of, is_wrapper, signing_authority, wrappings_due
 from node.cluster.pki.tls_credentials import NodeCredentials
-from node.core.node_clock import is_in_doubt
-from node.core.proposer import raise_if_rejected
-from node.core.wakeup import Wakeup
+from node.core.clock.node_clock import is_in_doubt
+from node.core.state.proposer import raise_if_rejected
+from node.core.tasks.wakeup import Wakeup
 from node.mesh.driver import Mesh
-from orca.clock_rng_ids import Clock, IdSource
 from orca.errors import ConflictError, OrcaError
 from orca.model.ids import NodeId, RequestId
 from orca.model.units import Instant, WallMs, is_in_future
+from orca.timing.clock_rng_ids import Clock, IdSource
 
 _log = structlog.get_logger("orca.trust")
 POLL_S: Final = 1.0

@@ -4,7 +4,7 @@ from cryptography import x509
 
 from consensus.driver import ReplicaDriver
 from consensus.state.commands import RecordCertificate, RedeemJoinToken
-from consensus.state.records import CertificateRecord
+from consensus.state.records.nodes import CertificateRecord
 from node.cluster.pki.api_names import permitted_names
 from node.cluster.pki.cluster_ca import (
     fingerprint_of,
@@ -16,11 +16,11 @@ from node.cluster.pki.cluster_ca import (
 )
 from node.cluster.pki.data_keys import DataKeys
 from node.cluster.pki.messages import JoinRequest
-from node.core.proposer import raise_if_rejected
-from orca.clock_rng_ids import Clock, IdSource
+from node.core.state.proposer import raise_if_rejected
 from orca.errors import ForbiddenError
+from orca.model.access.join_token import hash_secret
 from orca.model.ids import ClusterId, NodeId, RequestId
-from orca.model.join_token import hash_secret
+from orca.timing.clock_rng_ids import Clock, IdSource
 
 
 class Issuer:

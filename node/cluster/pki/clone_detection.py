@@ -23,19 +23,19 @@ import trio
 from consensus.state.cluster import ClusterState
 from node.cluster.pki.cluster_ca import certified_key, key_fingerprint, load_certificate
 from node.cluster.pki.tls_credentials import NodeCredentials
-from node.core.event_identity import Record
-from node.core.listen_addresses import join_host_port, split_host_port
-from node.core.wakeup import Wakeup
+from node.core.monitoring.event_identity import Record
+from node.core.network.listen_addresses import join_host_port, split_host_port
+from node.core.tasks.wakeup import Wakeup
 from node.mesh.driver import MeshAddress
 from node.mesh.length_prefixed_stream import FrameStream
 from node.mesh.message_decoder import reader
 from node.mesh.tls_socket import TlsStream, connect
 from node.store.lmdb_environment import Environment
 from node.store.transaction import Database
-from orca.clock_rng_ids import Clock
 from orca.errors import UNREADABLE, ConflictError, OrcaError, PeerProtocolError
-from orca.model.event import EventKind, Severity
+from orca.model.events import EventKind, Severity
 from orca.model.ids import NodeId
+from orca.timing.clock_rng_ids import Clock
 
 PROBE_S: Final = 1.5
 PEERS_MAX: Final = 3

@@ -8,7 +8,7 @@ from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import PutAuthority, PutIngressAuthority
-from consensus.state.records import AuthorityRecord
+from consensus.state.records.access import AuthorityRecord
 from node.cluster.pki.cluster_ca import Authority
 from node.cluster.pki.envelope_encryption import NONCE_BYTES, decrypt_content, encrypt_content, unwrap_key, wrap_key
 from node.cluster.pki.local_key_store import BootstrapKeys, NodeKeys

@@ -16,13 +16,12 @@ from node.cluster.pki.join_protocol import JoinParameters, request_join
 from node.cluster.pki.local_key_store import KeyStore, OwnTrust
 from node.cluster.pki.messages import RESPONSE_BYTES_MAX, JoinResponse
 from node.cluster.pki.tls_credentials import NodeCredentials
-from node.core.listen_addresses import api_names, join_host_port, split_host_port, with_addresses
+from node.core.network.listen_addresses import api_names, join_host_port, split_host_port, with_addresses
 from node.mesh.credentials_interface import JOIN_ALPN, client_context
 from node.mesh.tls_socket import TlsStream, connect
 from node.store.lmdb_environment import Environment
 from node.store.node_identity import adopt_identity, read_identity
 from node.store.transaction import WriteView
-from orca.clock_rng_ids import Clock, IdSource
 from orca.config import MESH_PORT, GossipBackend, NodeConfig
 from orca.errors import (
     InvalidConfigError,
@@ -33,9 +32,10 @@ from orca.errors import (
     OrcaError,
     ProposalLostError,
 )
+from orca.model.access.join_token import JoinOptions, parse_join_token
 from orca.model.ids import NodeId
-from orca.model.join_token import JoinOptions, parse_join_token
-from orca.model.node import NodeAddresses
+from orca.model.nodes.facts import NodeAddresses
+from orca.timing.clock_rng_ids import Clock, IdSource
 from orca.version import VERSION
 
 _log = structlog.get_logger("orca.trust")

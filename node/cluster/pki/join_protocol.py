@@ -40,10 +40,9 @@ from node.cluster.pki.messages import (
 )
 from node.cluster.pki.peer_verification import verify_join_request, verify_offer, verify_token
 from node.cluster.pki.tls_credentials import NodeCredentials
-from node.core.node_clock import time_for_token
+from node.core.clock.node_clock import time_for_token
 from node.mesh.length_prefixed_stream import FrameStream
 from node.mesh.release_check import too_old_error
-from orca.clock_rng_ids import Clock
 from orca.errors import (
     ConflictError,
     ForbiddenError,
@@ -52,10 +51,11 @@ from orca.errors import (
     OrcaError,
     PeerProtocolError,
 )
+from orca.model.access.join_token import JoinToken
+from orca.model.access.roles_and_ca_states import NodeRole
 from orca.model.ids import ClusterId, LogIndex
-from orca.model.join_token import JoinToken
-from orca.model.node import NodeAddresses
-from orca.model.roles_and_ca_states import NodeRole
+from orca.model.nodes.facts import NodeAddresses
+from orca.timing.clock_rng_ids import Clock
 
 _log = structlog.get_logger("orca.trust")
 REQUEST_S: Final = 10.0

@@ -4,7 +4,7 @@ from ipaddress import IPv4Address, ip_address
 from typing import Final
 
 from orca.model.units import Instant
-from orca.token_bucket import TokenBucket
+from orca.timing.token_bucket import TokenBucket
 
 ADDRESS_BURST: Final = 10.0
 ADDRESS_PER_S: Final = 1 / 6

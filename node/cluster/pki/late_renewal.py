@@ -20,13 +20,13 @@ from node.cluster.pki.messages import (
     error_of,
 )
 from node.cluster.pki.tls_credentials import NodeCredentials
-from node.core.listen_addresses import split_host_port
+from node.core.network.listen_addresses import split_host_port
 from node.mesh.length_prefixed_stream import FrameStream
 from node.mesh.rpc import ask_any
 from node.mesh.tls_socket import TlsStream, connect
 from orca.errors import NodeUnreachableError
+from orca.model.access.roles_and_ca_states import NodeRole
 from orca.model.ids import NodeId
-from orca.model.roles_and_ca_states import NodeRole
 
 TIMEOUT_S: Final = 10.0
 

@@ -11,10 +11,10 @@ from node.cluster.pki.messages import PeerAddress
 from node.store.checksums import add_checksum, verify_checksum
 from node.store.lmdb_environment import Environment
 from node.store.transaction import Database, ReadView, WriteView
-from orca.clock_rng_ids import IdSource
 from orca.errors import UNREADABLE, StoreCorruptError
 from orca.model.ids import NodeId
 from orca.model.units import WallMs
+from orca.timing.clock_rng_ids import IdSource
 
 _KEYS: Final = b"trust/keys"
 _OWN: Final = b"trust/own"

@@ -11,10 +11,10 @@ import structlog
 
 from consensus.state.cluster import ClusterState
 from node.cluster.pki.local_key_store import KeyStore, RemovalRecord
-from node.core.callback_hooks import Hook
+from node.core.tasks.callback_hooks import Hook
 from orca.errors import RemovedError
+from orca.model.access.roles_and_ca_states import NodeRole
 from orca.model.ids import NodeId
-from orca.model.roles_and_ca_states import NodeRole
 
 _log = structlog.get_logger("orca.trust")
 REJOIN_HINT: Final = (

@@ -13,7 +13,7 @@ import msgspec
 
 from orca.errors import UNREADABLE, OrcaError, PeerProtocolError, error_classes
 from orca.model.ids import ClusterId, NodeId, TokenId
-from orca.model.node import NodeAddresses
+from orca.model.nodes.facts import NodeAddresses
 from orca.model.units import WallMs
 
 JOIN_VERSION: Final = 1

@@ -25,14 +25,14 @@ from node.cluster.pki.messages import (
     error_response,
 )
 from node.cluster.replication.voter_controller import VoterController
-from node.core.proposer import raise_if_rejected
+from node.core.state.proposer import raise_if_rejected
 from node.mesh.driver import Mesh
 from node.mesh.length_prefixed_stream import FrameStream
 from node.mesh.rpc import ask_any, exchange
 from node.mesh.stream_purpose import Purpose
-from orca.clock_rng_ids import Clock, IdSource
 from orca.errors import NotAvailableError, NotLeaderError, OrcaError, PeerProtocolError
 from orca.model.ids import NodeId, RequestId
+from orca.timing.clock_rng_ids import Clock, IdSource
 
 _log = structlog.get_logger("orca.trust")
 CALL_TIMEOUT_S: Final = 15.0

@@ -15,9 +15,9 @@ from typing import Final
 from cryptography import x509
 
 from consensus.state.cluster import ClusterState
+from consensus.state.handlers.access.tokens import join_token_problem
 from consensus.state.handlers.nodes import unfinished_replicas
-from consensus.state.handlers.tokens import join_token_problem
-from consensus.state.records import NodeRecord
+from consensus.state.records.nodes import NodeRecord
 from node.cluster.pki.cluster_ca import (
     BACKDATED_MS,
     certified_key,
@@ -31,8 +31,8 @@ from node.cluster.pki.cluster_ca import (
 )
 from node.cluster.pki.messages import JOIN_VERSION, JoinRequest, Offer
 from orca.errors import ConflictError, ForbiddenError, InvalidRequestError, PeerProtocolError, RemovedError
+from orca.model.access.join_token import JoinToken, hash_secret, short_fingerprint
 from orca.model.ids import ClusterId, NodeId
-from orca.model.join_token import JoinToken, hash_secret, short_fingerprint
 from orca.model.units import WallMs
 
 CLOCK_SKEW_MAX_MS: Final = 5 * 60_000

@@ -4,8 +4,8 @@ from typing import Final
 
 import msgspec
 
-from orca.backoff import Backoff
 from orca.model.units import WallMs
+from orca.timing.backoff import Backoff
 
 RENEW_AT: Final = 2 / 3
 """Fraction of the lifetime. It leaves a month to ride out a loss of quorum."""

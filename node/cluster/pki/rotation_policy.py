@@ -5,9 +5,9 @@ from collections.abc import Mapping
 import msgspec
 
 from consensus.state.cluster import ClusterState
-from consensus.state.records import AuthorityRecord
+from consensus.state.records.access import AuthorityRecord
+from orca.model.access.roles_and_ca_states import AuthorityState, NodeRole
 from orca.model.ids import NodeId
-from orca.model.roles_and_ca_states import AuthorityState, NodeRole
 
 
 def signing_authority(state: ClusterState) -> AuthorityRecord | None:

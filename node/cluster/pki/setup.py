@@ -24,17 +24,17 @@ from node.cluster.pki.messages import PEERS_MAX, GossipKeys, PeerAddress
 from node.cluster.pki.peer_rpc import PkiRpc
 from node.cluster.pki.tls_credentials import NodeCredentials
 from node.cluster.replication.voter_controller import VoterController
-from node.core.listen_addresses import api_names, split_host_port
-from node.core.wakeup import Wakeup
+from node.core.network.listen_addresses import api_names, split_host_port
+from node.core.tasks.wakeup import Wakeup
 from node.mesh.driver import Mesh, MeshAddress
 from node.store.lmdb_environment import Environment
 from node.store.node_identity import Identity, read_identity, start_identity
-from orca.clock_rng_ids import Clock, IdSource
 from orca.config import NodeConfig
 from orca.errors import ForbiddenError
-from orca.model.core_api_view import Observation
 from orca.model.ids import NodeId
+from orca.model.observation import Observation
 from orca.model.units import WallMs
+from orca.timing.clock_rng_ids import Clock, IdSource
 
 
 class StartupTrust:

@@ -12,13 +12,13 @@ from node.cluster.pki.cluster_ca import fingerprint_of, is_signed_by, lifetime_o
 from node.cluster.pki.local_key_store import NodeKeys, OwnTrust
 from node.cluster.pki.peer_verification import verify_certificate
 from node.cluster.pki.renewal_policy import Lifetime
-from node.core.node_clock import earliest_time
-from node.core.tls_key_loading import chain_file
+from node.core.clock.node_clock import earliest_time
+from node.core.host.tls_key_loading import chain_file
 from node.mesh import credentials_interface as mesh
-from orca.clock_rng_ids import Clock
 from orca.errors import StoreCorruptError
+from orca.model.access.sessions import RELAY_ALPN
 from orca.model.ids import ClusterId, NodeId
-from orca.model.session_view import RELAY_ALPN
+from orca.timing.clock_rng_ids import Clock
 
 _NO_CHECK_TIME: Final = 0x200000
 """OpenSSL's X509_V_FLAG_NO_CHECK_TIME. It would use the host's clock, so `authorize` checks the dates instead."""

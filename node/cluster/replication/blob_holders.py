@@ -5,11 +5,11 @@ from collections.abc import Iterable
 from typing import Final
 
 from consensus.state.cluster import ClusterState
-from consensus.state.records import ServiceRecord
+from consensus.state.records.services import ServiceRecord
+from orca.model.access.roles_and_ca_states import NodeRole
 from orca.model.ids import BlobDigest, NodeId, ProjectName
-from orca.model.node import NodeAvailability
-from orca.model.roles_and_ca_states import NodeRole
-from orca.model.spec import blobs_of
+from orca.model.nodes.facts import NodeAvailability
+from orca.model.spec.service import blobs_of
 
 HOLDERS: Final = 2
 """Nodes that keep a project's blobs, besides those that received or ran them."""

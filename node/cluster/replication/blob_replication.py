@@ -9,10 +9,10 @@ import trio
 from consensus.state.cluster import ClusterState
 from node.cluster.replication.blob_holders import held_blobs, ranked_holders
 from node.cluster.replication.blob_sharing import BlobSharing
-from node.core.wakeup import Wakeup
+from node.core.tasks.wakeup import Wakeup
 from orca.errors import NotAvailableError, OrcaError
 from orca.model.ids import BlobDigest, NodeId, ProjectName
-from orca.model.spec import ServiceSpec, blobs_of
+from orca.model.spec.service import ServiceSpec, blobs_of
 
 _log = structlog.get_logger("orca.group")
 PAUSE_S: Final = 0.5

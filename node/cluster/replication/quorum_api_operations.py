@@ -2,8 +2,8 @@
 
 from node.cluster.replication.quorum_recovery import QuorumRecovery
 from node.cluster.replication.voter_controller import VoterController
-from orca.model.core_api_view import Observation
-from orca.model.quorum_view import QuorumReply
+from orca.model.nodes.quorum import QuorumReply
+from orca.model.observation import Observation
 
 
 class Quorum:

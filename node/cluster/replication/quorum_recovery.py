@@ -19,20 +19,20 @@ from consensus.raft import EntriesLearned, epoch_number, next_epoch
 from consensus.raft.events import OutlineLearned
 from consensus.raft.log_outline import LogOutline
 from consensus.state.commands import BeginEpoch
-from consensus.state.records import AuditRecord
+from consensus.state.records.access import AuditRecord
 from consensus.subgroup import RecoveryStatus, objections, recovery_status
-from node.core.event_identity import Record
-from node.core.proposer import raise_if_rejected
-from node.core.wakeup import Wakeup
+from node.core.monitoring.event_identity import Record
+from node.core.state.proposer import raise_if_rejected
+from node.core.tasks.wakeup import Wakeup
 from node.mesh.driver import Mesh
 from node.mesh.length_prefixed_stream import FrameStream
 from node.mesh.message_decoder import reader
 from node.mesh.rpc import ask_all, exchange
 from node.mesh.stream_purpose import Purpose
-from orca.clock_rng_ids import Clock, IdSource, Rng
 from orca.errors import ConflictError, NotAvailableError, OrcaError, PeerProtocolError, StoreFullError
-from orca.model.event import EventKind, Severity
+from orca.model.events import EventKind, Severity
 from orca.model.ids import LogIndex, NodeId, RequestId
+from orca.timing.clock_rng_ids import Clock, IdSource, Rng
 
 _log = structlog.get_logger("orca.group")
 STATUS_TIMEOUT_S: Final = 3.0

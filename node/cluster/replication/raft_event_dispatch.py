@@ -3,9 +3,9 @@
 import structlog
 
 from consensus.replica import AppliedCommand
-from node.core.callback_hooks import Hook
-from node.core.observed_state_watch import WatchedObservedTable
-from node.core.wakeup import Wakeup
+from node.core.state.observed_state_watch import WatchedObservedTable
+from node.core.tasks.callback_hooks import Hook
+from node.core.tasks.wakeup import Wakeup
 
 _log = structlog.get_logger("orca.node")
 

@@ -6,10 +6,10 @@ import structlog
 import trio
 
 from consensus.raft import Message, decode_message, encode_message
+from node.core.network.framing import FrameReader
 from node.mesh.driver import Mesh
 from node.mesh.streams import MeshStream
 from orca.errors import NodeUnreachableError, PeerProtocolError
-from orca.framing import FrameReader
 from orca.model.ids import NodeId
 
 _log = structlog.get_logger("orca.mesh")

@@ -28,14 +28,14 @@ from consensus.feed.divergence import contradicts, entry_checksum
 from consensus.raft import EntriesLearned, SnapshotLearned
 from consensus.raft.events import OutlineLearned
 from node.cluster.replication.state_staleness import Freshness
-from node.core.wakeup import Wakeup
+from node.core.tasks.wakeup import Wakeup
 from node.mesh.chunk_stream import ChunkStream
 from node.mesh.length_prefixed_stream import FrameStream
 from node.mesh.stream_purpose import Purpose
-from orca.clock_rng_ids import Clock
 from orca.errors import NodeUnreachableError, OrcaError, PeerProtocolError
 from orca.model.ids import LogIndex, NodeId, Term
 from orca.model.units import Instant
+from orca.timing.clock_rng_ids import Clock
 
 _log = structlog.get_logger("orca.group")
 CURRENT_INTERVAL_S: Final = 1.0

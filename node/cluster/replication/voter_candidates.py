@@ -7,14 +7,14 @@ from typing import Final
 from consensus.log_store_interface import Membership
 from consensus.raft import PeerProgress
 from consensus.state.cluster import ClusterState
-from consensus.state.records import NodeRecord
+from consensus.state.records.nodes import NodeRecord
 from consensus.subgroup import Peer, RaftRole
 from node.cluster.membership.gossip_node_types import GossipNode
-from orca.model.allocation import DesiredStatus
+from orca.model.access.roles_and_ca_states import NodeRole
 from orca.model.ids import NodeId
-from orca.model.member_view import MemberState
-from orca.model.node import NodeFacts
-from orca.model.roles_and_ca_states import NodeRole
+from orca.model.nodes.facts import NodeFacts
+from orca.model.nodes.members import MemberState
+from orca.model.replicas.allocation import DesiredStatus
 
 REPLICAS_PER_CORE: Final = 8.0
 """Replicas per core at which voter selection considers a node fully loaded."""

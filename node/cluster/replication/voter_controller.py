@@ -14,16 +14,16 @@ from consensus.subgroup import Change, ChangeKind, Peer, RaftRole, SubgroupConfi
 from node.cluster.membership.gossip_node_types import GossipNode
 from node.cluster.replication.voter_candidates import loads_of, may_vote, seat_of
 from node.cluster.replication.voter_policy import VoterPolicy, membership_change_of
-from node.core.event_identity import Record
-from node.core.node_clock import host_lead_ms
-from node.core.wakeup import Wakeup
-from orca.clock_rng_ids import Clock
+from node.core.clock.node_clock import host_lead_ms
+from node.core.monitoring.event_identity import Record
+from node.core.tasks.wakeup import Wakeup
 from orca.errors import OrcaError
-from orca.model.core_api_view import Observation
-from orca.model.event import EventKind, Severity
+from orca.model.events import EventKind, Severity
 from orca.model.ids import NodeId
-from orca.model.node import NodeFacts
-from orca.model.quorum_view import QuorumMember, QuorumReply, QuorumRole
+from orca.model.nodes.facts import NodeFacts
+from orca.model.nodes.quorum import QuorumMember, QuorumReply, QuorumRole
+from orca.model.observation import Observation
+from orca.timing.clock_rng_ids import Clock
 
 _log = structlog.get_logger("orca.group")
 INTERVAL_S: Final = 1.0

@@ -6,7 +6,7 @@ from typing import Final
 from consensus.log_store_interface import Membership
 from consensus.raft import AddLearner, MembershipChange, PeerProgress, Promote, Remove
 from consensus.raft.quorum import quorum_size
-from consensus.state.records import NodeRecord
+from consensus.state.records.nodes import NodeRecord
 from consensus.subgroup import Change, ChangeKind, Peer, RaftRole, SubgroupConfig, next_change
 from node.cluster.membership.gossip_node_types import GossipNode
 from node.cluster.replication.voter_candidates import make_peers

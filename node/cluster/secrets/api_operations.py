@@ -9,19 +9,19 @@ from msgspec.structs import replace
 from consensus.driver import ReplicaDriver
 from consensus.state.cluster import ClusterState, Outcome
 from consensus.state.commands import Command, DeleteSecrets, EncryptedEntry, PutSecrets, PutServices
-from consensus.state.own_secrets import OWN_PREFIX, own_id, public_id, stored_id, withheld
-from consensus.state.records import SecretRecord
-from consensus.state.secret_pins import changed_pins, users_of, versions_of
+from consensus.state.queries.secrets.own_secrets import OWN_PREFIX, own_id, public_id, stored_id, withheld
+from consensus.state.queries.secrets.pins import changed_pins, users_of, versions_of
+from consensus.state.records.secrets import SecretRecord
 from node.cluster.secrets.encryption_interface import Vault
 from node.cluster.secrets.key_rotation import KeyRotation
-from node.core.proposer import raise_if_rejected
-from orca.clock_rng_ids import Clock
+from node.core.state.proposer import raise_if_rejected
 from orca.errors import InvalidRequestError, NotAvailableError, NotFoundError, PayloadTooLargeError, StoreCorruptError
-from orca.model.core_api_view import ServiceChange
+from orca.model.access.roles_and_ca_states import Author
+from orca.model.deploys.requests import ServiceChange
 from orca.model.ids import NodeId, ProjectName, RequestId, SecretId, StateRevision, project_name_problem
-from orca.model.roles_and_ca_states import Author
-from orca.model.secret_view import SecretView
-from orca.model.secrets import SECRET_BYTES_MAX, SECRET_NAME, is_internal, split_secret_id
+from orca.model.secrets.references import SECRET_BYTES_MAX, SECRET_NAME, is_internal, split_secret_id
+from orca.model.secrets.views import SecretView
+from orca.timing.clock_rng_ids import Clock
 
 VALUES_MAX: Final = 500
 """Secrets per request; keeps the command well below its size limit."""

@@ -16,8 +16,8 @@ import trio
 from consensus.state.commands.spec_credentials import KEY_PREFIX, AddCredentialKey, key_secret
 from node.cluster.pki.data_keys import DataKeys
 from node.cluster.pki.envelope_encryption import DATA_KEY_BYTES
-from node.core.proposer import Proposer
-from node.core.wakeup import Wakeup
+from node.core.state.proposer import Proposer
+from node.core.tasks.wakeup import Wakeup
 from node.store.lmdb_environment import Environment
 from node.store.transaction import Database
 from orca.errors import NotAvailableError, OrcaError, StoreCorruptError

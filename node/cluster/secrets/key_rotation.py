@@ -20,18 +20,18 @@ from consensus.driver import ReplicaDriver
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import Command, DropDataKey, EncryptedEntry, PutAuthority, PutDataKey, ReencryptSecrets
 from consensus.state.commands.spec_credentials import KEY_PREFIX
-from consensus.state.records import SecretRecord
+from consensus.state.records.secrets import SecretRecord
 from node.cluster.pki.data_keys import DataKeys
 from node.cluster.pki.envelope_encryption import DATA_KEY_BYTES
 from node.cluster.pki.renewal_policy import retry_s
 from node.cluster.pki.rotation_policy import is_wrapper
-from node.core.proposer import raise_if_rejected
-from node.core.wakeup import Wakeup
-from orca.clock_rng_ids import Clock, IdSource
+from node.core.state.proposer import raise_if_rejected
+from node.core.tasks.wakeup import Wakeup
 from orca.errors import ConflictError, NotAvailableError, OrcaError
+from orca.model.access.roles_and_ca_states import Author, NodeRole
 from orca.model.ids import NodeId, RequestId
-from orca.model.roles_and_ca_states import Author, NodeRole
 from orca.model.units import Instant
+from orca.timing.clock_rng_ids import Clock, IdSource
 
 _log = structlog.get_logger("orca.secrets")
 POLL_S: Final = 1.0

@@ -1,4 +1,4 @@
-"""Move Orca's own secrets out of reach of services; see `consensus.state.own_secrets`.
+"""Move Orca's own secrets out of reach of services; see `consensus.state.queries.secrets.own_secrets`.
 
 A ciphertext is bound to its ID, so the state machine cannot do this by itself: a node with the data key re-encrypts it.
 """
@@ -10,12 +10,12 @@ import structlog
 import trio
 
 from consensus.state.commands import EncryptedEntry, MoveSecret
-from consensus.state.own_secrets import movable, own_id
+from consensus.state.queries.secrets.own_secrets import movable, own_id
 from node.cluster.secrets.encryption_interface import Vault
-from node.core.proposer import Proposer
-from node.core.wakeup import Wakeup
+from node.core.state.proposer import Proposer
+from node.core.tasks.wakeup import Wakeup
 from orca.errors import OrcaError
-from orca.model.roles_and_ca_states import Author
+from orca.model.access.roles_and_ca_states import Author
 
 _log = structlog.get_logger("orca.secrets")
 POLL_S: Final = 1.0

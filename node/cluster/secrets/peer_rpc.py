@@ -8,9 +8,9 @@ import structlog
 
 from consensus.state.cluster import ClusterState
 from consensus.state.commands.spec_credentials import KEY_PREFIX
-from consensus.state.secret_pins import allocation_pins
-from consensus.state.served_specs import served_spec
-from consensus.state.update_queries import rehearsed_project
+from consensus.state.queries.secrets.pins import allocation_pins
+from consensus.state.queries.services.served_specs import served_spec
+from consensus.state.queries.updates.status import rehearsed_project
 from node.cluster.secrets.resolver import SecretFetcher, SecretValues
 from node.mesh.driver import Mesh
 from node.mesh.length_prefixed_stream import FrameStream
@@ -18,12 +18,12 @@ from node.mesh.message_decoder import reader
 from node.mesh.rpc import Rpc, ask_any
 from node.mesh.stream_purpose import Purpose
 from orca.errors import ErrorBody, ForbiddenError, OrcaError, PeerProtocolError
-from orca.model.allocation import DesiredStatus
 from orca.model.ids import AllocationId, NodeId, SecretId, ServiceId
-from orca.model.image_pin import image_of
-from orca.model.image_reference import parse_reference
-from orca.model.registry_credentials import split_login_secret
-from orca.model.secrets import SSO_CLIENT_SECRET, certificate_secret, find_secret, ingress_secrets_of
+from orca.model.images.pins import image_of
+from orca.model.images.references import parse_reference
+from orca.model.images.registry_credentials import split_login_secret
+from orca.model.replicas.allocation import DesiredStatus
+from orca.model.secrets.references import SSO_CLIENT_SECRET, certificate_secret, find_secret, ingress_secrets_of
 
 _log = structlog.get_logger("orca.secrets")
 RESPONSE_TIMEOUT_S: Final = 5.0

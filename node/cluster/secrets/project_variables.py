@@ -10,17 +10,17 @@ import msgspec
 from msgspec.structs import replace
 
 from consensus.state.commands import EncryptedEntry, PutSecrets, PutServices
-from consensus.state.records import ServiceRecord
-from consensus.state.releases import services_of
-from consensus.state.schema_gates import SchemaGate
+from consensus.state.queries.services.releases import services_of
+from consensus.state.records.services import ServiceRecord
+from consensus.state.schema_changes import SchemaGate
 from node.cluster.secrets.encryption_interface import Vault
-from node.core.credential_masking import MASK
-from node.core.proposer import Proposer
+from node.core.secrets.credential_masking import MASK
+from node.core.state.proposer import Proposer
 from orca.errors import InvalidRequestError, PayloadTooLargeError
+from orca.model.access.roles_and_ca_states import Author
 from orca.model.ids import ProjectName, SecretId, StateRevision
-from orca.model.image_pin import without_pin
-from orca.model.roles_and_ca_states import Author
-from orca.model.secrets import SECRET_NAME, is_internal, split_secret_id
+from orca.model.images.pins import without_pin
+from orca.model.secrets.references import SECRET_NAME, is_internal, split_secret_id
 from orca.model.sources.variables import (
     EARLIER_BYTES_MAX,
     STORED_BYTES_MAX,

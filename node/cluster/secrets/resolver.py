@@ -7,17 +7,18 @@ from typing import Final, Protocol
 import trio
 
 from consensus.state.cluster import ClusterState
-from consensus.state.own_secrets import is_own_name, own_secret_message, public_id, withheld
-from consensus.state.records import RevisionRecord, SecretRecord
-from consensus.state.secret_pins import allocation_pins, find_version, pins_of
+from consensus.state.queries.secrets.own_secrets import is_own_name, own_secret_message, public_id, withheld
+from consensus.state.queries.secrets.pins import allocation_pins, find_version, pins_of
+from consensus.state.records.secrets import SecretRecord
+from consensus.state.records.services import RevisionRecord
 from node.cluster.secrets.encryption_interface import Vault
 from node.cluster.secrets.spec_credentials import SpecCredentials
-from node.core.credential_masking import KnownValues
-from node.core.redaction import Redact, without_secrets
+from node.core.secrets.credential_masking import KnownValues
+from node.core.secrets.redaction import Redact, without_secrets
 from orca.errors import NotAvailableError, OrcaError
 from orca.model.ids import AllocationId, SecretId, ServiceId, display_name, split_service_id
-from orca.model.secrets import find_secret, missing_secret, referenced_secrets, secrets_of, split_secret_id
-from orca.model.spec import ServiceSpec
+from orca.model.secrets.references import find_secret, missing_secret, referenced_secrets, secrets_of, split_secret_id
+from orca.model.spec.service import ServiceSpec
 
 _CACHE_MAX: Final = 256
 _RECALL_S: Final = 1.0

@@ -14,12 +14,12 @@ from node.cluster.secrets.project_variables import VariableStore
 from node.cluster.secrets.resolver import SecretValues
 from node.cluster.secrets.spec_credentials import SpecCredentials
 from node.cluster.secrets.spec_encryption import SpecEncryption
-from node.core.proposer import Proposer
+from node.core.state.proposer import Proposer
 from node.mesh.driver import Mesh
 from node.store.lmdb_environment import Environment
-from orca.clock_rng_ids import Clock, IdSource
+from orca.model.access.roles_and_ca_states import Author, NodeRole
 from orca.model.ids import NodeId, SecretId, ServiceId
-from orca.model.roles_and_ca_states import Author, NodeRole
+from orca.timing.clock_rng_ids import Clock, IdSource
 
 
 class Secrets:

@@ -21,16 +21,16 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple
 
 from consensus.state.cluster import ClusterState
-from consensus.state.records import RevisionRecord
+from consensus.state.records.services import RevisionRecord
 from node.cluster.pki.envelope_encryption import NONCE_BYTES, decrypt_content, encrypt_content
 from node.cluster.secrets.credential_keys import CredentialKeys
-from node.core.credential_masking import CIPHERTEXT, KnownValues, ciphertexts_in
+from node.core.secrets.credential_masking import CIPHERTEXT, KnownValues, ciphertexts_in
 from orca.errors import NotAvailableError
-from orca.model.core_api_view import DeployRequest
+from orca.model.deploys.requests import DeployRequest
 from orca.model.ids import ProjectName, ServiceId, split_service_id
-from orca.model.image_pin import without_pin
-from orca.model.spec import ServiceSpec
-from orca.model.spec_texts import replace_texts
+from orca.model.images.pins import without_pin
+from orca.model.spec.service import ServiceSpec
+from orca.model.spec.texts import replace_texts
 
 _PURPOSE = "credential"  # associated data: never change it
 

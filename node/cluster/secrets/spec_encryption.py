@@ -12,16 +12,16 @@ import structlog
 import trio
 
 from consensus.state.commands.spec_credentials import EncryptedRevision, EncryptRevisions
-from consensus.state.records import RevisionRecord
+from consensus.state.records.services import RevisionRecord
 from node.cluster.secrets.spec_credentials import SpecCredentials, stored_revisions, stored_specs
-from node.core.credential_masking import MASK, KnownValues, ciphertexts_in, fits_mask
-from node.core.proposer import Proposer
-from node.core.wakeup import Wakeup
+from node.core.secrets.credential_masking import MASK, KnownValues, ciphertexts_in, fits_mask
+from node.core.state.proposer import Proposer
+from node.core.tasks.wakeup import Wakeup
 from orca.errors import OrcaError
-from orca.model.credential_rules import is_external_credential
 from orca.model.ids import ProjectName, ServiceId
-from orca.model.spec import ServiceSpec
-from orca.model.spec_texts import TextField, replace_texts, text_fields
+from orca.model.secrets.credential_rules import is_external_credential
+from orca.model.spec.service import ServiceSpec
+from orca.model.spec.texts import TextField, replace_texts, text_fields
 
 _log = structlog.get_logger("orca.secrets")
 POLL_S: Final = 1.0

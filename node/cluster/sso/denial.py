@@ -5,7 +5,7 @@ from typing import Final
 
 from node.cluster.sso.identity import Identity, MissingGroups, has_rule_for
 from orca.errors import ForbiddenError
-from orca.model.sso import SsoSettings
+from orca.model.access.sso import SsoSettings
 
 GROUPS_SHOWN: Final = 10
 CLAIMS_SHOWN: Final = 3

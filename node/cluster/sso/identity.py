@@ -5,7 +5,7 @@ import re
 from collections.abc import Collection, Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
-from orca.model.sso import EMAIL
+from orca.model.access.sso import EMAIL
 
 NESTING_MAX: Final = 3
 _GROUPS_CLAIM_NAME: Final = re.compile(r"(\w[\w.:/-]{0,100})?(groups|roles)", re.ASCII | re.IGNORECASE)

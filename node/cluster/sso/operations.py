@@ -12,18 +12,18 @@ from msgspec.structs import replace
 
 from consensus.state.apply import apply
 from consensus.state.commands.sso import PutSso, RevokeSsoUser, SignIn, SsoCommand
+from consensus.state.handlers.access.sso import PRINCIPALS_MAX
 from consensus.state.handlers.results_and_validation import NAME_MAX
-from consensus.state.handlers.sso import PRINCIPALS_MAX
-from consensus.state.sso_access import access_for
-from consensus.state.sso_users import name_for, stored_names
+from consensus.state.queries.access.sso_access import access_for
+from consensus.state.queries.access.sso_users import name_for, stored_names
 from node.api.auth_throttle import FailureLimiter, client_key
 from node.cluster.secrets.encryption_interface import Vault
 from node.cluster.sso import views
 from node.cluster.sso.denial import no_access_error
 from node.cluster.sso.identity import Identity
 from node.cluster.sso.validation import checked_settings
-from node.core.proposer import Proposer, Stamp, raise_if_rejected
-from node.core.state_freshness import StateReader
+from node.core.state.freshness import StateReader
+from node.core.state.proposer import Proposer, Stamp, raise_if_rejected
 from orca.errors import (
     InvalidRequestError,
     NotAvailableError,
@@ -33,11 +33,9 @@ from orca.errors import (
     RateLimitedError,
     UnauthorizedError,
 )
-from orca.model.api_token import SECRET_BYTES, SESSION_ID_PREFIX, make_api_token
-from orca.model.ids import LogIndex, SecretId, TokenId
-from orca.model.roles_and_ca_states import Author
-from orca.model.secrets import SSO_CLIENT_SECRET
-from orca.model.sso import (
+from orca.model.access.api_token import SECRET_BYTES, SESSION_ID_PREFIX, make_api_token
+from orca.model.access.roles_and_ca_states import Author
+from orca.model.access.sso import (
     AuthorizationReply,
     SignInReply,
     SignInRequest,
@@ -46,6 +44,8 @@ from orca.model.sso import (
     SsoSettingsRequest,
     redirect_uris_of,
 )
+from orca.model.ids import LogIndex, SecretId, TokenId
+from orca.model.secrets.references import SSO_CLIENT_SECRET
 
 CONCURRENT_MAX: Final = 32
 CONCURRENT_PER_ADDRESS_MAX: Final = 8

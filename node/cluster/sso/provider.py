@@ -28,9 +28,9 @@ from node.cluster.sso.validation import DEFAULT_PORTS, DISCOVERY_PATH, is_secure
 from orca.client.responses import reason_of
 from orca.client.tls import tls_connector
 from orca.errors import UNREADABLE, InvalidRequestError, NotAvailableError, PeerProtocolError, UnauthorizedError
-from orca.host_trust import client_context
+from orca.host.host_trust import client_context
 from orca.http import HttpClient, HttpReply, tcp_connector
-from orca.model.sso import SsoSettings
+from orca.model.access.sso import SsoSettings
 from orca.version import VERSION
 
 REQUEST_TIMEOUT_S: Final = 6.0

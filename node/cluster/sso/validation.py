@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from node.api.authentication import is_loopback
 from orca.errors import InvalidRequestError
-from orca.model.sso import EMAIL, SsoSettings
+from orca.model.access.sso import EMAIL, SsoSettings
 
 DISCOVERY_PATH: Final = "/.well-known/openid-configuration"
 DEFAULT_PORTS: Final = {"http": 80, "https": 443}

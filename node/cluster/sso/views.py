@@ -5,11 +5,11 @@ from collections import Counter
 from msgspec.structs import asdict, replace
 
 from consensus.state.cluster import ClusterState
-from consensus.state.sso_access import access_for, is_admin
-from consensus.state.sso_users import known_users, present_name, user_id
+from consensus.state.queries.access.sso_access import access_for, is_admin
+from consensus.state.queries.access.sso_users import known_users, present_name, user_id
 from orca.errors import ConflictError
-from orca.model.core_api_view import Observation
-from orca.model.sso import CredentialKind, FormerUserView, SsoCredential, SsoReply, SsoUserView, redirect_uris_of
+from orca.model.access.sso import CredentialKind, FormerUserView, SsoCredential, SsoReply, SsoUserView, redirect_uris_of
+from orca.model.observation import Observation
 from orca.model.units import WallMs
 
 

@@ -16,7 +16,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, load_der_private_key
 
-from node.core.acme_challenge import ChallengeResponse
+from node.core.ingress.acme_challenge import ChallengeResponse
 from node.ingress.acme.library_extensions import Network, certificate_id
 from node.ingress.acme.messages import (
     Account,

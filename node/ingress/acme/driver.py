@@ -7,7 +7,7 @@ from typing import ClassVar, Final
 import msgspec
 import trio
 
-from node.core.acme_challenge import ChallengeResponse
+from node.core.ingress.acme_challenge import ChallengeResponse
 from node.ingress.acme.messages import (
     Failed,
     Issued,
@@ -18,9 +18,9 @@ from node.ingress.acme.messages import (
     Request,
     ServeChallenge,
 )
-from orca.child_processes import helper_process
 from orca.errors import NotAvailableError, OrcaError
-from orca.host_trust import library_command
+from orca.host.child_processes import helper_process
+from orca.host.host_trust import library_command
 from orca.model.units import WallMs
 
 REQUEST_S: Final = 300.0

@@ -6,7 +6,7 @@ is published. Any other reply is the last.
 
 import msgspec
 
-from node.core.acme_challenge import ChallengeResponse, ChallengeType
+from node.core.ingress.acme_challenge import ChallengeResponse, ChallengeType
 from orca.model.units import WallMs
 
 

@@ -9,17 +9,17 @@ from cryptography import x509
 
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import OrderNow, PutIssuer
-from consensus.state.handlers.acme_orders import is_claimed
-from consensus.state.own_secrets import stored_id
-from node.core.proposer import Proposer
-from node.core.state_freshness import StateReader
+from consensus.state.handlers.ingress.acme_orders import is_claimed
+from consensus.state.queries.secrets.own_secrets import stored_id
+from node.core.state.freshness import StateReader
+from node.core.state.proposer import Proposer
 from node.ingress.certificates.renewal_policy import public_domains
 from orca.errors import InvalidRequestError, InvalidSpecError, NotFoundError, Problem
-from orca.model.certificate_view import CertificatesReply, CertificateView, IssuerView, UseIssuerRequest
+from orca.model.access.roles_and_ca_states import Author
 from orca.model.ids import ServiceId
-from orca.model.roles_and_ca_states import Author
-from orca.model.secrets import secret_id
-from orca.model.spec import ServiceSpec
+from orca.model.ingress.certificates import CertificatesReply, CertificateView, IssuerView, UseIssuerRequest
+from orca.model.secrets.references import secret_id
+from orca.model.spec.service import ServiceSpec
 from orca.model.units import WallMs
 
 _CONTACT: Final = re.compile(r"mailto:[^\s@,?]+@[^\s@,?]+")

@@ -11,7 +11,7 @@ from node.ingress.certificates.renewal_policy import public_domains
 from node.proxy.routing.sni_table import Chain
 from orca.errors import InvalidRequestError, OrcaError
 from orca.model.ids import SecretId, StateRevision
-from orca.model.secrets import certificate_secret
+from orca.model.secrets.references import certificate_secret
 from orca.model.units import WallMs
 
 _log = structlog.get_logger("orca.proxy")

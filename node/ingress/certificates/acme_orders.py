@@ -21,15 +21,15 @@ from consensus.state.commands import (
     PutSecrets,
     SettleOrder,
 )
-from consensus.state.managed_domains import awaits_records, challenge_zone
-from consensus.state.records import IssuerRecord
+from consensus.state.queries.ingress.managed_domains import awaits_records, challenge_zone
+from consensus.state.records.acme_orders import IssuerRecord
 from node.cluster.pki.cluster_ca import encode_key, show_time
 from node.cluster.pki.data_keys import DataKeys
 from node.cluster.pki.renewal_policy import Lifetime, renew_at_ms, retry_s
-from node.core.acme_challenge import ChallengeResponse, ChallengeType
-from node.core.event_identity import Record
-from node.core.proposer import raise_if_rejected
-from node.core.wakeup import Wakeup
+from node.core.ingress.acme_challenge import ChallengeResponse, ChallengeType
+from node.core.monitoring.event_identity import Record
+from node.core.state.proposer import raise_if_rejected
+from node.core.tasks.wakeup import Wakeup
 from node.ingress.acme.driver import OrderRejectedError, order_certificate, renewal_time
 from node.ingress.acme.messages import Account, OrderCertificate, QueryRenewal
 from node.ingress.certificates.challenge_broadcast import ChallengeBroadcast
@@ -43,12 +43,12 @@ from node.ingress.certificates.renewal_policy import (
     retry_after_s,
     surplus_domains,
 )
-from orca.clock_rng_ids import Clock, IdSource
 from orca.errors import OrcaError
-from orca.model.event import EventKind, Severity
+from orca.model.events import EventKind, Severity
 from orca.model.ids import RequestId, SecretId, StateRevision
-from orca.model.secrets import ACME_PROJECT, certificate_secret, secret_id
+from orca.model.secrets.references import ACME_PROJECT, certificate_secret, secret_id
 from orca.model.units import WallMs
+from orca.timing.clock_rng_ids import Clock, IdSource
 
 _log = structlog.get_logger("orca.proxy")
 CONCURRENT_ORDERS_MAX: Final = 4

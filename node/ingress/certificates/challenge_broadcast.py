@@ -7,7 +7,7 @@ import msgspec
 import structlog
 import trio
 
-from node.core.acme_challenge import ChallengeResponse
+from node.core.ingress.acme_challenge import ChallengeResponse
 from node.mesh.driver import Mesh
 from node.mesh.length_prefixed_stream import FrameStream
 from node.mesh.message_decoder import reader

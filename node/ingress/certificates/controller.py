@@ -18,15 +18,15 @@ from node.cluster.pki.data_keys import DataKeys
 from node.cluster.pki.ingress_ca import make_ingress_authority, make_leaf_request
 from node.cluster.pki.renewal_policy import CLOCK_CHECK_S, Lifetime, renew_at_ms, retry_s
 from node.cluster.pki.tls_credentials import pem_of
-from node.core.proposer import raise_if_rejected
-from node.core.wakeup import Wakeup
+from node.core.state.proposer import raise_if_rejected
+from node.core.tasks.wakeup import Wakeup
 from node.ingress.certificates.ingress_ca_domains import Leaf, own_names, served_domains
 from node.ingress.certificates.signer import LEAVES_MAX, LeafSigner, Names
 from node.proxy.routing.sni_table import CertificateTable, Chain, build_certificate_table
-from orca.clock_rng_ids import Clock, IdSource
 from orca.errors import OrcaError
 from orca.model.ids import RequestId
 from orca.model.units import Instant, WallMs
+from orca.timing.clock_rng_ids import Clock, IdSource
 
 _log = structlog.get_logger("orca.proxy")
 SETTLE_S: Final = 0.1

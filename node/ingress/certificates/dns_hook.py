@@ -15,12 +15,12 @@ from typing import Final
 import structlog
 import trio
 
-from consensus.state.public_address_records import ZoneRecord
-from node.core.acme_challenge import ChallengeResponse
+from consensus.state.records.public_address import ZoneRecord
+from node.core.ingress.acme_challenge import ChallengeResponse
 from node.ingress.acme.driver import OrderRejectedError
 from node.ingress.managed_dns.challenges import ZoneChallenges
-from orca.child_processes import run_program
 from orca.errors import OrcaError
+from orca.host.child_processes import run_program
 
 _log = structlog.get_logger("orca.proxy")
 CALL_S: Final = 150.0

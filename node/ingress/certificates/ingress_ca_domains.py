@@ -8,8 +8,9 @@ from typing import Final
 import msgspec
 
 from consensus.state.cluster import ClusterState
-from consensus.state.records import NodeRecord, ServiceRecord
-from consensus.state.served_specs import specs_with_domains
+from consensus.state.queries.services.served_specs import specs_with_domains
+from consensus.state.records.nodes import NodeRecord
+from consensus.state.records.services import ServiceRecord
 from node.cluster.pki.ingress_ca import can_be_certified
 from node.cluster.pki.renewal_policy import Lifetime
 from node.proxy.routing.route_table import normalize_host

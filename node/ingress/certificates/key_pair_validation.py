@@ -23,8 +23,8 @@ from node.proxy.routing.route_table import normalize_host
 from node.proxy.routing.sni_table import Chain
 from orca.errors import InvalidRequestError, InvalidSpecError, Problem
 from orca.model.ids import SecretId
-from orca.model.secrets import find_secret, ingress_secrets_of
-from orca.model.spec import ServiceSpec
+from orca.model.secrets.references import find_secret, ingress_secrets_of
+from orca.model.spec.service import ServiceSpec
 from orca.model.units import WallMs
 
 RSA_BITS_MIN: Final = 2048

@@ -4,15 +4,16 @@ from collections.abc import Collection, Iterator
 from typing import Final
 
 from consensus.state.cluster import ClusterState
-from consensus.state.handlers.acme_orders import ORDERS_MAX, is_claimed
-from consensus.state.records import OrderRecord, ServiceRecord
-from consensus.state.served_specs import specs_with_domains
+from consensus.state.handlers.ingress.acme_orders import ORDERS_MAX, is_claimed
+from consensus.state.queries.services.served_specs import specs_with_domains
+from consensus.state.records.acme_orders import OrderRecord
+from consensus.state.records.services import ServiceRecord
 from node.proxy.routing.route_table import normalize_host
-from orca.backoff import Backoff
-from orca.model.domains import DASHBOARD_SERVICE
 from orca.model.ids import ServiceId
-from orca.model.ingress import why_not_public
+from orca.model.ingress.domains import DASHBOARD_SERVICE
+from orca.model.spec.ingress import why_not_public
 from orca.model.units import WallMs
+from orca.timing.backoff import Backoff
 
 RETRY: Final = Backoff(first_s=120.0, max_s=12 * 3600.0, growth=3.0, jitter=(0.8, 1.2))
 """Backoff is 2, 6, 18, 54 minutes, up to 12 hours: Let's Encrypt allows five failures per name and hour."""

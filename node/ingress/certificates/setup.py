@@ -5,8 +5,8 @@ from collections.abc import Callable, Iterable, Sequence
 from consensus.driver import ReplicaDriver
 from node.cluster.pki.data_keys import DataKeys
 from node.cluster.secrets.resolver import SecretValues
-from node.core.event_identity import Record
-from node.core.wakeup import Wakeup
+from node.core.monitoring.event_identity import Record
+from node.core.tasks.wakeup import Wakeup
 from node.ingress.certificates.acme_certificate_loader import PublicCertificates
 from node.ingress.certificates.acme_orders import CertificateOrders
 from node.ingress.certificates.challenge_broadcast import ChallengeBroadcast
@@ -18,9 +18,9 @@ from node.ingress.managed_dns.challenges import ZoneChallenges
 from node.mesh.driver import Mesh
 from node.proxy.acme_challenges import AcmeChallenges
 from node.proxy.routing.sni_table import CertificateTable
-from orca.clock_rng_ids import Clock, IdSource
+from orca.model.access.roles_and_ca_states import NodeRole
 from orca.model.ids import NodeId
-from orca.model.roles_and_ca_states import NodeRole
+from orca.timing.clock_rng_ids import Clock, IdSource
 
 
 class Certificates:

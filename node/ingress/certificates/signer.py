@@ -17,10 +17,10 @@ from node.mesh.driver import Mesh
 from node.mesh.message_decoder import reader
 from node.mesh.rpc import Rpc, ask_any
 from node.mesh.stream_purpose import Purpose
-from orca.clock_rng_ids import Clock
 from orca.errors import ErrorBody, InvalidRequestError, PeerProtocolError
 from orca.model.ids import NodeId
 from orca.model.units import WallMs
+from orca.timing.clock_rng_ids import Clock
 
 LEAVES_MAX: Final = 64
 """Leaves per request."""

@@ -7,13 +7,13 @@ import msgspec
 import structlog
 
 from consensus.state.cluster import ClusterState, ServiceRecord
-from consensus.state.served_specs import served_spec
+from consensus.state.queries.services.served_specs import served_spec
 from node.cluster.pki.cluster_ca import DAY_MS, show_time
-from node.core.event_identity import Record
+from node.core.monitoring.event_identity import Record
 from node.ingress.certificates.key_pair_validation import Pair, domains_of, read_pair, secrets_in_use
 from node.proxy.routing.sni_table import Chain
 from orca.errors import InvalidRequestError, OrcaError
-from orca.model.event import EventKind, Severity
+from orca.model.events import EventKind, Severity
 from orca.model.ids import SecretId, ServiceId, display_name
 from orca.model.units import WallMs
 

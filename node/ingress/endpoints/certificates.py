@@ -13,7 +13,7 @@ from node.ingress.certificates.acme_api_operations import CertificateService
 from orca.errors import (
     InvalidRequestError,
 )
-from orca.model.certificate_view import CertificatesReply, UseIssuerRequest
+from orca.model.ingress.certificates import CertificatesReply, UseIssuerRequest
 
 _route: Final = partial(route, tag="trust")
 

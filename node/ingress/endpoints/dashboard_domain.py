@@ -6,17 +6,17 @@ from functools import partial
 from typing import Final
 
 from consensus.state.commands.shared_domains import SetDashboardDomain
-from consensus.state.managed_domains import zone_of
+from consensus.state.queries.ingress.managed_domains import zone_of
 from node.api.permissions import ADMIN, VIEWER, Permission, Scope
 from node.api.query_param_types import ReadQuery, RevokeQuery
 from node.api.routing import CHANGE_ERRORS, Call, NoBody, NoQuery, route
 from node.cluster.pki.ingress_ca import can_be_certified
-from node.core.proposer import Proposer, Stamp
-from node.core.state_freshness import StateReader
+from node.core.state.freshness import StateReader
+from node.core.state.proposer import Proposer, Stamp
 from node.ingress.certificates.renewal_policy import public_domains
 from orca.errors import InvalidRequestError, NotAvailableError
-from orca.model.domains import DashboardDomainReply, DashboardDomainRequest, pattern_of
-from orca.model.spec import RouteSpec
+from orca.model.ingress.domains import DashboardDomainReply, DashboardDomainRequest, pattern_of
+from orca.model.spec.service import RouteSpec
 from orca.specs.routes import find_route_faults
 
 _PATH: Final = "/v1/dashboard-domain"

@@ -14,7 +14,7 @@ from node.cluster.secrets import SecretControl
 from node.ingress.public_address_operations import PublicAddressOperations
 from orca.errors import InvalidRequestError
 from orca.model.ids import RequestId
-from orca.model.public_address import FloatingIpRequest, PublicAddressReply, ZoneRequest
+from orca.model.ingress.public_address import FloatingIpRequest, PublicAddressReply, ZoneRequest
 
 _DOMAIN: Final = {"domain": "The domain of a route"}
 _ADDRESS: Final = {"address": "An IPv4 or IPv6 address"}

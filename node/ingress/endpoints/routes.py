@@ -5,9 +5,9 @@ from dataclasses import dataclass
 from node.api.permissions import VIEWER, Permission, Scope
 from node.api.query_param_types import ProjectQuery
 from node.api.routing import Call, NoBody, route
-from node.core.state_freshness import StateReader
+from node.core.state.freshness import StateReader
 from node.ingress.route_publisher import RoutePublisher
-from orca.model.route_view import RoutesReply
+from orca.model.ingress.routes import RoutesReply
 
 
 @dataclass(frozen=True)

@@ -10,8 +10,8 @@ from typing import Final
 import structlog
 import trio
 
-from node.core.redaction import quotable
-from orca.child_processes import last_line, run_program
+from node.core.secrets.redaction import quotable
+from orca.host.child_processes import last_line, run_program
 
 _log = structlog.get_logger("orca.node")
 CALL_S: Final = 30.0

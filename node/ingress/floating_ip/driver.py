@@ -3,7 +3,7 @@
 import trio
 
 from node.cluster.setup import ClusterServices
-from node.core.clock_and_ids import boot_clock
+from node.core.clock.real_clock import boot_clock
 from node.feature import NodeContext
 from node.ingress.floating_ip.holder import Holder
 from node.ingress.floating_ip.lease_rpc import FloatingLeases

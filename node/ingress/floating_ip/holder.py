@@ -8,15 +8,15 @@ import structlog
 import trio
 
 from node.cluster.setup import ClusterServices
-from node.core.clock_and_ids import boot_clock
-from node.core.public_address.eligibility import candidates, floating_candidates
+from node.core.clock.real_clock import boot_clock
+from node.core.ingress.public_address.eligibility import candidates, floating_candidates
 from node.feature import NodeContext
 from node.ingress import interface_addresses
 from node.ingress.floating_ip import cloud_hook, neighbors
 from node.ingress.floating_ip.lease_rpc import Action, FloatingLeases
 from node.ingress.floating_ip.tenure import LEASE_MS, RELOAD_LEASE_MS, Tenure
 from node.ingress.local_ingress import LocalIngress
-from orca.backoff import Backoff
+from orca.timing.backoff import Backoff
 
 _log = structlog.get_logger("orca.node")
 POLL_S: Final = 0.2

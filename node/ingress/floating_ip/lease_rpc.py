@@ -11,9 +11,9 @@ import msgspec
 import trio
 
 from consensus.state.commands import AcquireLease, LeaseRef, ReleaseLeases
-from consensus.state.records import LeaseRecord
+from consensus.state.records.leases import LeaseRecord
 from node.cluster.setup import ClusterServices
-from node.core.listen_addresses import split_host_port
+from node.core.network.listen_addresses import split_host_port
 from node.ingress.floating_ip.tenure import LEASE_MS, RELOAD_LEASE_MS
 from node.mesh.message_decoder import reader
 from node.mesh.rpc import Rpc, ask_all

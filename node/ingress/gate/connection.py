@@ -11,7 +11,7 @@ from node.ingress.gate.holding import HeldOutput, Holding, PacedInput
 from node.ingress.gate.receive_buffers import ReceiveBuffers
 from node.proxy.holding.confirmation_queue import ConfirmationQueue
 from node.proxy.transport.epoll_reactor import BROKEN, READABLE, WRITABLE
-from orca.backoff import Backoff
+from orca.timing.backoff import Backoff
 
 POLL: Final = Backoff(first_s=0.005, max_s=1.0)
 STALL_S: Final = 60.0

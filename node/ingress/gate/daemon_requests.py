@@ -10,7 +10,7 @@ import trio
 from node.ingress.gate.messages import Confirm, DaemonMessage, Destination, Dial, GateMessage, Reply
 from node.proxy.holding.confirmation_queue import OnOutcome
 from node.proxy.transport.ipc_channel import Channel
-from orca.model.failover import WriteHold
+from orca.model.failover.settings import WriteHold
 from orca.model.ids import NodeId
 
 

@@ -17,10 +17,10 @@ from node.network.client_addresses import ClientAddresses, is_neighbour
 from node.proxy.limits import HOP
 from node.proxy.routing.request_queue import QueueDeadline
 from node.proxy.transport.buffered_socket import bare_socket
-from orca.backoff import Backoff
 from orca.errors import RuntimeUnavailableError
-from orca.model.failover import WriteHold
+from orca.model.failover.settings import WriteHold
 from orca.model.ids import NodeId
+from orca.timing.backoff import Backoff
 
 ATTEMPT_S: Final = 15.0
 """A server with a full backlog drops handshakes, which the kernel repeats after 1, 3 and 7 s."""

@@ -9,7 +9,7 @@ from typing import Final
 import trio
 from msgspec.structs import replace
 
-from consensus.state.shut_services import shut_services
+from consensus.state.queries.updates.shut_services import shut_services
 from node.cluster.setup import ClusterServices
 from node.feature import NodeContext
 from node.ingress.gate.links import LinkRequest, open_link
@@ -41,12 +41,12 @@ from node.proxy.published_web_ports import ForGate
 from node.proxy.routing.route_table import Target
 from node.proxy.server import ProxyServer
 from node.proxy.transport.buffered_socket import bare_socket, reset_socket
-from orca.model.allocation import Phase
-from orca.model.event import EventKind, Severity
-from orca.model.failover import WriteHold
+from orca.model.events import EventKind, Severity
+from orca.model.failover.settings import WriteHold
 from orca.model.ids import AllocationId, NodeId
-from orca.model.published_ports import WEB_PORTS, ipv6_ports
-from orca.model.spec import Protocol
+from orca.model.ingress.published_ports import WEB_PORTS, ipv6_ports
+from orca.model.replicas.allocation import Phase
+from orca.model.spec.service import Protocol
 
 DIRECTORY: Final = "gate"
 PAUSE_S: Final = 0.05

@@ -9,7 +9,7 @@ import sys
 from pathlib import Path
 from typing import Final
 
-from node.core.detached_process import start_detached
+from node.core.tasks.detached_process import start_detached
 from orca.http.connectors_and_listeners import short_socket_path
 from orca.version import VERSION
 

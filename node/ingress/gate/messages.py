@@ -10,7 +10,7 @@ import msgspec
 
 from node.app_data.replication.permits.permit import Permit
 from node.network.address_set import AddressSet
-from orca.model.failover import WriteHold
+from orca.model.failover.settings import WriteHold
 from orca.model.ids import AllocationId, NodeId, ServiceId
 
 

@@ -9,7 +9,7 @@ from typing import Final
 import msgspec
 import trio
 
-from node.core.wakeup import Wakeup
+from node.core.tasks.wakeup import Wakeup
 from node.mesh.driver import Mesh
 from node.mesh.message_decoder import reader
 from node.mesh.rpc import Rpc

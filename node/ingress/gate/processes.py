@@ -12,8 +12,8 @@ import structlog
 import trio
 
 from node.app_data.replication.permits.permit import Permit
-from node.core.callback_hooks import Hook
-from node.core.wakeup import Wakeup
+from node.core.tasks.callback_hooks import Hook
+from node.core.tasks.wakeup import Wakeup
 from node.ingress.gate.launcher import LOG_NAME, current_build, find_gates, start_gate
 from node.ingress.gate.messages import (
     FOR_PACKETS,
@@ -33,10 +33,10 @@ from node.ingress.gate.messages import (
     Table,
     Unlisten,
 )
-from node.proxy.output_gate import ConfirmWrites
+from node.proxy.output_hold import ConfirmWrites
 from node.proxy.transport.ipc_channel import Channel
 from orca.errors import OrcaError
-from orca.model.failover import WriteHold
+from orca.model.failover.settings import WriteHold
 
 type IssuePermit = Callable[[WriteHold, Hashable], tuple[Permit, socket.socket] | None]
 """See `Grants.issue`."""

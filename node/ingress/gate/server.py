@@ -12,8 +12,8 @@ import trio
 from msgspec.structs import replace
 
 from node.app_data.replication.permits.local_confirmations import LocalConfirmations
-from node.core.client_address import plain_address
-from node.core.wakeup import Wakeup
+from node.core.ingress.client_address import plain_address
+from node.core.tasks.wakeup import Wakeup
 from node.ingress.gate.connection import Connection, Shared
 from node.ingress.gate.daemon_requests import DaemonRequests
 from node.ingress.gate.dialing import Dialer, Path
@@ -26,7 +26,7 @@ from node.ingress.gate.receive_buffers import ReceiveBuffers
 from node.proxy.holding.confirmation_queue import ConfirmationQueue, Confirmers
 from node.proxy.transport.epoll_reactor import Reactor
 from node.proxy.transport.next_batch import NextBatch
-from orca.model.failover import WriteHold
+from orca.model.failover.settings import WriteHold
 
 _log = structlog.get_logger("orca.gate")
 ACCEPTS_MAX: Final = 32

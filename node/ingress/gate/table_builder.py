@@ -3,19 +3,19 @@
 from collections.abc import Callable, Container
 
 from consensus.state.cluster import ClusterState, ServiceRecord
-from consensus.state.replicated_data.lookup import takes_traffic
-from consensus.state.service_table import asks_for_failover
-from consensus.state.shut_services import services_with_ports, shut_services
-from consensus.state.update_queries import is_shut
-from node.core.observed_state import ObservedTable
+from consensus.state.queries.replicated_data.lookup import takes_traffic
+from consensus.state.queries.updates.shut_services import services_with_ports, shut_services
+from consensus.state.queries.updates.status import is_shut
+from consensus.state.tables.services import asks_for_failover
+from node.core.state.observed_state import ObservedTable
 from node.ingress.gate.messages import FOR_HOST, Destination, Entrance, Replica, Service, Table
 from node.ingress.route_builder import hold_of, queue_timeout_s
 from node.network.backend_selection import ready_backends, taking_traffic
-from orca.model.allocation import DesiredStatus, Phase
 from orca.model.ids import AllocationId, NodeId
-from orca.model.ingress import Balance
-from orca.model.published_ports import has_opted_out, loopback_hosts, relays_of
-from orca.model.spec import RuntimeKind
+from orca.model.ingress.published_ports import has_opted_out, loopback_hosts, relays_of
+from orca.model.replicas.allocation import DesiredStatus, Phase
+from orca.model.spec.ingress import Balance
+from orca.model.spec.service import RuntimeKind
 
 HostsOf = Callable[[AllocationId], tuple[str, ...]]
 """Returns the addresses of a container that runs on this node; none for any other."""

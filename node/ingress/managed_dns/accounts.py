@@ -4,9 +4,9 @@ import base64
 import re
 from typing import Final
 
-from node.core.listen_addresses import split_host_port
+from node.core.network.listen_addresses import split_host_port
 from orca.errors import InvalidRequestError
-from orca.model.public_address import DnsAccount, DnsProvider, ZoneRequest
+from orca.model.ingress.public_address import DnsAccount, DnsProvider, ZoneRequest
 
 TTL_S: Final = 10
 TTL_S_MAX: Final = 3600

@@ -4,10 +4,10 @@ from collections.abc import Awaitable, Callable
 
 import trio
 
-from consensus.state.public_address_records import ZoneRecord
+from consensus.state.records.public_address import ZoneRecord
 from node.ingress.managed_dns.messages import RecordChange, RecordSet
 from node.ingress.managed_dns.zone_session import zone_session
-from orca.model.public_address import DnsAccount
+from orca.model.ingress.public_address import DnsAccount
 
 
 class ZoneChallenges:

@@ -9,11 +9,11 @@ import structlog
 import trio
 
 from consensus.state.commands.public_address import ReportZone
-from consensus.state.managed_domains import routed_domains
-from consensus.state.public_address_records import DomainStatus, ZoneRecord
+from consensus.state.queries.ingress.managed_domains import routed_domains
+from consensus.state.records.public_address import DomainStatus, ZoneRecord
 from node.cluster.setup import ClusterServices
-from node.core.clock_and_ids import boot_clock
-from node.core.public_address.eligibility import Candidate, Rank, candidates
+from node.core.clock.real_clock import boot_clock
+from node.core.ingress.public_address.eligibility import Candidate, Rank, candidates
 from node.feature import NodeContext
 from node.ingress.managed_dns.node_selection import FlapDamping, select_addresses
 from node.ingress.managed_dns.update_schedule import UpdateSchedule
@@ -21,8 +21,8 @@ from node.ingress.managed_dns.zone_plan import ZoneGoal, ZonePlan, stages
 from node.ingress.managed_dns.zone_session import ZoneSession, zone_session
 from orca.errors import NotAvailableError, NotLeaderError, OrcaError
 from orca.model.ids import NodeId
-from orca.model.public_address import DnsAccount
-from orca.model.secrets import zone_secret
+from orca.model.ingress.public_address import DnsAccount
+from orca.model.secrets.references import zone_secret
 
 _log = structlog.get_logger("orca.dns")
 POLL_S: Final = 0.25

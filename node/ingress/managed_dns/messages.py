@@ -2,7 +2,7 @@
 
 import msgspec
 
-from orca.model.public_address import DnsAccount
+from orca.model.ingress.public_address import DnsAccount
 
 
 class RecordSet(msgspec.Struct, frozen=True):

@@ -3,9 +3,9 @@
 from collections.abc import Collection, Mapping
 from typing import Final
 
-from node.core.public_address.eligibility import Candidate, Rank
-from orca.backoff import Backoff
+from node.core.ingress.public_address.eligibility import Candidate, Rank
 from orca.model.ids import NodeId
+from orca.timing.backoff import Backoff
 
 HOLD: Final = Backoff(first_s=5.0, max_s=300.0)
 FLAP_WINDOW_S: Final = 900.0

@@ -7,10 +7,10 @@ from typing import Final
 
 import msgspec
 
-from node.core.clock_and_ids import boot_clock
+from node.core.clock.real_clock import boot_clock
 from node.ingress.managed_dns.messages import AwaitChanges, ReadZone, RecordSet, Request, Response, WriteChange
 from node.ingress.managed_dns.providers.interface import PendingAction, Provider, ProviderError
-from orca.model.public_address import DnsProvider
+from orca.model.ingress.public_address import DnsProvider
 
 ORPHAN_S: Final = 300
 """Ends a call that hangs after the daemon has died."""

@@ -3,7 +3,7 @@
 import math
 from typing import Final
 
-from orca.backoff import Backoff
+from orca.timing.backoff import Backoff
 
 RECHECK_S: Final = (30.0, 300.0)
 """The first look after a change catches a former leader's late request, which Hetzner may need 17 s to carry

@@ -10,10 +10,10 @@ from collections.abc import Iterable
 from itertools import groupby
 from typing import Final, NamedTuple
 
-from consensus.state.public_address_records import DomainStatus
-from node.core.public_address.views import ADDRESS_FIX
+from consensus.state.records.public_address import DomainStatus
+from node.core.ingress.public_address.views import ADDRESS_FIX
 from node.ingress.managed_dns.messages import RecordChange, RecordSet
-from orca.model.domains import covering
+from orca.model.ingress.domains import covering
 
 _LABEL: Final = "_orca"
 _WILDCARD: Final = "_wildcard"

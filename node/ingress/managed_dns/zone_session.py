@@ -7,7 +7,7 @@ from typing import Final
 import msgspec
 import trio
 
-from node.core.clock_and_ids import boot_clock
+from node.core.clock.real_clock import boot_clock
 from node.ingress.managed_dns.messages import (
     AwaitChanges,
     AwaitText,
@@ -18,10 +18,10 @@ from node.ingress.managed_dns.messages import (
     Response,
     WriteChange,
 )
-from orca.child_processes import helper_process
 from orca.errors import NotAvailableError
-from orca.host_trust import library_command
-from orca.model.public_address import DnsAccount
+from orca.host.child_processes import helper_process
+from orca.host.host_trust import library_command
+from orca.model.ingress.public_address import DnsAccount
 
 CALL_S: Final = 40.0
 WRITE_WINDOW_S: Final = 10.0

@@ -7,8 +7,8 @@ from typing import Annotated, Final
 
 import msgspec
 
+from node.core.network.framing import PROTOCOL_VERSION, PROTOCOL_VERSION_LEAST
 from orca.errors import UNREADABLE, PeerProtocolError
-from orca.framing import PROTOCOL_VERSION, PROTOCOL_VERSION_LEAST
 
 SUBJECT_BYTES_MAX: Final = 4096
 MESSAGE_CHARACTERS_MAX: Final = 1000

@@ -60,7 +60,7 @@ from node.mesh.session.stream_admission import StreamAdmission, check_peer_limit
 from node.mesh.session.streams import Stream
 from orca.errors import PeerProtocolError
 from orca.model.units import Instant
-from orca.token_bucket import TokenBucket
+from orca.timing.token_bucket import TokenBucket
 
 CREDIT_MAX: Final = 2**31 - 1
 FINAL: Final = 1

@@ -7,7 +7,7 @@ from node.mesh.session.framing import Priority
 from node.mesh.session.limits import Limits
 from orca.errors import PeerProtocolError
 from orca.model.units import Instant
-from orca.token_bucket import TokenBucket
+from orca.timing.token_bucket import TokenBucket
 
 REJECTIONS_MAX: Final = 1000
 """A peer that exceeds the open rate this many times is treated as hostile."""

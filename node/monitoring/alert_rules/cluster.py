@@ -3,9 +3,9 @@
 from typing import Final
 
 from node.monitoring.alert_rules.spec import DAY, RuleSpec, SubjectKind, ThresholdRule
-from orca.model.alert import AlertRule, CauseKind
-from orca.model.custom_alert_rule import CUSTOM_RULE_PREFIX
-from orca.model.event import EventKind, Severity
+from orca.model.alerts.custom_rules import CUSTOM_RULE_PREFIX
+from orca.model.alerts.views import AlertRule, CauseKind
+from orca.model.events import EventKind, Severity
 
 TUNNEL_DOWN: Final = "tunnel_down"
 TUNNEL_UNDERSIZED: Final = "tunnel_undersized"

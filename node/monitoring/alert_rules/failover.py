@@ -3,8 +3,8 @@
 from typing import Final
 
 from node.monitoring.alert_rules.spec import DAY, GONE, HOST_FAULTS, RuleSpec, SubjectKind
-from orca.model.alert import AlertRule
-from orca.model.event import EventKind, Severity
+from orca.model.alerts.views import AlertRule
+from orca.model.events import EventKind, Severity
 
 RULES: Final = (
     RuleSpec(

@@ -3,8 +3,8 @@
 from typing import Final
 
 from node.monitoring.alert_rules.spec import MINUTE, RuleSpec, SubjectKind, ThresholdRule
-from orca.model.alert import AlertRule, CauseKind
-from orca.model.event import EventKind, Severity
+from orca.model.alerts.views import AlertRule, CauseKind
+from orca.model.events import EventKind, Severity
 
 FIREWALL_BROKEN: Final = "firewall_broken"
 NO_SUBNET: Final = "no_subnet"

@@ -3,10 +3,10 @@
 from typing import Final
 
 from node.monitoring.alert_rules.spec import DAY, GONE, MINUTE, REPLICA_GONE, RuleSpec, SubjectKind, ThresholdRule
-from orca.model.alert import AlertRule, CauseKind
-from orca.model.event import EventKind, Severity
-from orca.model.job_derivation import RUN_OVERDUE, RUN_TIMED_OUT
-from orca.model.remedy import RemedyAction
+from orca.model.alerts.remedies import RemedyAction
+from orca.model.alerts.views import AlertRule, CauseKind
+from orca.model.events import EventKind, Severity
+from orca.model.spec.job_derivation import RUN_OVERDUE, RUN_TIMED_OUT
 
 ERROR_STREAK: Final = "error_streak"
 STALL_STREAK: Final = "stall_streak"

@@ -5,9 +5,9 @@ from typing import Final
 
 import msgspec
 
-from orca.model.alert import AlertRule, CauseKind
-from orca.model.event import EventKind, Severity
-from orca.model.remedy import RemedyAction
+from orca.model.alerts.remedies import RemedyAction
+from orca.model.alerts.views import AlertRule, CauseKind
+from orca.model.events import EventKind, Severity
 
 MINUTE: Final = 60
 DAY: Final = 86_400

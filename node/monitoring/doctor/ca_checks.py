@@ -6,8 +6,8 @@ from typing import Final
 from node.cluster.pki.ca_expiry import CaEnds
 from node.cluster.pki.cluster_ca import show_time
 from node.monitoring.alert_rules.cluster import CA_ERROR_S, CA_WARNING_S
-from orca.model.doctor import Finding
-from orca.model.event import Severity
+from orca.model.events import Severity
+from orca.model.monitoring.doctor import Finding
 from orca.model.units import WallMs
 
 _CLUSTER_FIX: Final = (

@@ -5,12 +5,12 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from node.cluster.membership.peer_facts import DIAL_FIX
-from orca.model.alert import AlertView
-from orca.model.doctor import Finding, LinkKind, LinkView, NodeExamination, NodeReport, PathKind
-from orca.model.event import Severity
-from orca.model.firewall import opening_advice
+from orca.model.alerts.views import AlertView
+from orca.model.events import Severity
 from orca.model.ids import NodeId
-from orca.model.spec import RuntimeKind
+from orca.model.monitoring.doctor import Finding, LinkKind, LinkView, NodeExamination, NodeReport, PathKind
+from orca.model.network.firewall import opening_advice
+from orca.model.spec.service import RuntimeKind
 from orca.model.units import WallMs, format_duration
 
 ALERTS_MAX: Final = 5

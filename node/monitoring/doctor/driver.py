@@ -16,11 +16,11 @@ from node.mesh.rpc import exchange
 from node.mesh.stream_purpose import Purpose
 from node.monitoring.doctor.checks import fault_tolerance, find_problems
 from node.monitoring.doctor.gossip_probe import dial, ping_tcp, ping_udp
-from orca.clock_rng_ids import Clock
 from orca.errors import OrcaError, PeerProtocolError
-from orca.model.core_api_view import Observation
-from orca.model.doctor import DoctorReply, LinkKind, LinkView, NodeExamination, NodeReport
 from orca.model.ids import NodeId
+from orca.model.monitoring.doctor import DoctorReply, LinkKind, LinkView, NodeExamination, NodeReport
+from orca.model.observation import Observation
+from orca.timing.clock_rng_ids import Clock
 
 PING_S: Final = 2.0
 REPORT_S: Final = 8.0

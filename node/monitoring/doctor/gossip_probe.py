@@ -10,7 +10,7 @@ from gossip.codec.frames import encode_message
 from gossip.codec.streams import encode_stream
 from gossip.swim_and_serf_messages import Ack, Address, Ping
 from node.cluster.membership import dial_back
-from node.core.listen_addresses import split_host_port
+from node.core.network.listen_addresses import split_host_port
 from node.mesh.driver import MeshAddress
 from orca.config import MESH_PORT
 

@@ -14,19 +14,19 @@ from gossip.driver import split_host_port
 from gossip.swim_and_serf_messages import Address
 from node.cluster.membership import Membership
 from node.cluster.pki.tls_credentials import NodeCredentials
-from node.core.listen_addresses import join_host_port
+from node.core.network.listen_addresses import join_host_port
 from node.mesh.driver import Mesh, MeshAddress
 from node.monitoring.doctor.driver import Doctor, ProbeTarget
 from node.store.lmdb_environment import Environment
 from node.store.raft_log_file import SPARE_BYTES
-from orca.clock_rng_ids import Clock
 from orca.config import GOSSIP_PORT
-from orca.model.container_engine import ContainerEngine
-from orca.model.doctor import DiskView, HostReport, ModelReport, NodeReport, TunnelReport
 from orca.model.ids import NodeId
-from orca.model.member_view import MemberView
-from orca.model.node import NodeFacts
+from orca.model.monitoring.doctor import DiskView, HostReport, ModelReport, NodeReport, TunnelReport
+from orca.model.nodes.container_engine import ContainerEngine
+from orca.model.nodes.facts import NodeFacts
+from orca.model.nodes.members import MemberView
 from orca.model.units import WallMs
+from orca.timing.clock_rng_ids import Clock
 from orca.version import VERSION
 
 

@@ -6,15 +6,15 @@ from itertools import islice
 from typing import Final
 
 from consensus.scheduler.failover.stray_data_gaps import stray_data_gaps
-from consensus.state.backup_queries import describe_restore
 from consensus.state.cluster import ClusterState
-from consensus.state.domain_overlaps import has_limited_actors, overlaps
-from consensus.state.own_secrets import own_names_in
-from consensus.state.volume_sharing import describe_split, is_split
-from orca.model.allocation import AllocationStatus
-from orca.model.doctor import Finding
-from orca.model.event import Severity
+from consensus.state.queries.backups import describe_restore
+from consensus.state.queries.ingress.domain_overlaps import has_limited_actors, overlaps
+from consensus.state.queries.secrets.own_secrets import own_names_in
+from consensus.state.queries.volumes.sharing import describe_split, is_split
+from orca.model.events import Severity
 from orca.model.ids import AllocationId, display_name
+from orca.model.monitoring.doctor import Finding
+from orca.model.replicas.allocation import AllocationStatus
 
 OVERLAPS_MAX: Final = 200
 

@@ -7,10 +7,10 @@ import msgspec
 
 from node.api.permissions import VIEWER, Permission, Scope
 from node.api.routing import Call, NoBody, NoQuery, route
-from node.core.open_alerts import AlertSource
+from node.core.alerts.open_alerts import AlertSource
 from node.monitoring.doctor.checks import alert_findings
 from orca.http import Response
-from orca.model.doctor import DoctorReply
+from orca.model.monitoring.doctor import DoctorReply
 
 _PERMISSION = Permission(VIEWER, Scope.CLUSTER)
 

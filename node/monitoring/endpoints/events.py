@@ -20,7 +20,8 @@ from orca.errors import (
     InvalidRequestError,
 )
 from orca.http import Request, StreamResponse
-from orca.model.core_api_view import EventsReply, NodeSilence
+from orca.model.monitoring.views import EventsReply
+from orca.model.observation import NodeSilence
 
 
 @dataclass(frozen=True)

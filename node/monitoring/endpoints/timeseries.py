@@ -10,7 +10,7 @@ from orca.errors import (
     ForbiddenError,
     InvalidRequestError,
 )
-from orca.model.timeseries import SeriesReply
+from orca.model.monitoring.timeseries import SeriesReply
 
 
 @dataclass(frozen=True)

@@ -1,6 +1,6 @@
 """Export metrics, traces and logs to an OpenTelemetry collector, if one is configured.
 
-`node.core.trace_spans` parses and propagates `traceparent` (W3C Trace Context), samples requests, and keeps finished
+`node.core.monitoring.trace_spans` parses and propagates `traceparent` (W3C Trace Context), samples requests, and keeps finished
 spans in a bounded buffer. A request with a sampled trace context is always traced; a share of the others starts a new
 trace. The upstream sees the proxy's span as its parent. The proxy's fast path hands traced requests to the slow path;
 without a collector, tracing costs one check.

@@ -9,17 +9,17 @@ import trio
 
 from consensus.driver import ReplicaDriver
 from consensus.state.cluster import ServiceRecord
-from node.core.log_export_queue import LogExportQueue
-from node.core.trace_spans import Attributes, Tracer
+from node.core.monitoring.log_export_queue import LogExportQueue
+from node.core.monitoring.trace_spans import Attributes, Tracer
 from node.monitoring.otlp.log_exporter import export_logs
 from node.monitoring.prometheus.snapshot import MetricsSnapshot
 from node.proxy.server import ProxyServer
 from node.store.node_identity import Identity
-from orca.clock_rng_ids import Clock, Rng
 from orca.config import TelemetrySection
-from orca.model.core_api_view import RolloutState
 from orca.model.ids import ServiceId, display_name
+from orca.model.services.views import RolloutState
 from orca.model.units import WallMs
+from orca.timing.clock_rng_ids import Clock, Rng
 
 if TYPE_CHECKING:
     from node.monitoring.otlp.sdk_adapter import Collector

@@ -5,8 +5,8 @@ from typing import TYPE_CHECKING, Final
 import structlog
 import trio
 
-from node.core.log_export_queue import LogExportQueue
-from orca.backoff import Backoff
+from node.core.monitoring.log_export_queue import LogExportQueue
+from orca.timing.backoff import Backoff
 
 if TYPE_CHECKING:
     from node.monitoring.otlp.sdk_adapter import Collector

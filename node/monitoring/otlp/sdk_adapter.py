@@ -28,11 +28,11 @@ from opentelemetry.sdk.util.instrumentation import InstrumentationScope
 from opentelemetry.trace import SpanContext, SpanKind, Status, StatusCode, TraceFlags
 from prometheus_client.core import Metric
 
-from node.core.log_export_queue import ExportBatch
-from node.core.trace_spans import Span
-from orca.host_trust import trust_host_authorities
+from node.core.monitoring.log_export_queue import ExportBatch
+from node.core.monitoring.trace_spans import Span
+from orca.host.host_trust import trust_host_authorities
 from orca.model.ids import split_service_id
-from orca.model.run_names import owner_of
+from orca.model.services.run_names import owner_of
 from orca.version import VERSION
 
 _SCOPE = InstrumentationScope("orca", VERSION)

@@ -9,7 +9,7 @@ from consensus.replica import AppliedCommand
 from consensus.state.commands import CommitPlan, PutServices
 from consensus.state.commands.leases import AcquireLease, ExpireLeases, ReleaseLeases, RenewLeases
 from consensus.state.commands.notifications import ClaimNotifications, SettleNotifications
-from orca.model.job_derivation import CRON_ACTOR
+from orca.model.spec.job_derivation import CRON_ACTOR
 
 
 class CommandCounters:

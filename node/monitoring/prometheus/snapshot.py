@@ -10,16 +10,16 @@ from consensus.driver import ReplicaDriver
 from consensus.scheduler.job_results import completed_elsewhere, status_or_result
 from consensus.scheduler.reconciliation.global_services import expected_replicas
 from consensus.state.cluster import ServiceRecord
-from node.core.observed_state_watch import WatchedObservedTable
+from node.core.state.observed_state_watch import WatchedObservedTable
 from node.mesh.driver import Mesh, MeshCounters, PeerStatus
 from node.proxy.request_metrics import NO_TRAFFIC, ServiceTraffic
 from node.proxy.shared_state import ProxyStats
 from node.runtime.gpu.nvml import GpuReading
 from node.store.lmdb_environment import Environment
-from orca.model.allocation import DesiredStatus, Phase
 from orca.model.ids import ServiceId, display_name
-from orca.model.member_view import GossipReply, NodesReply
-from orca.model.quorum_view import QuorumReply
+from orca.model.nodes.members import GossipReply, NodesReply
+from orca.model.nodes.quorum import QuorumReply
+from orca.model.replicas.allocation import DesiredStatus, Phase
 
 SERVICES_PER_BATCH: Final = 100
 type Counts = Mapping[tuple[str, ...], int]

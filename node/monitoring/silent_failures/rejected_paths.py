@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
-from node.core.traffic_report import Rejection
+from node.core.monitoring.traffic_report import Rejection
 from node.monitoring.silent_failures.rhythm import Rhythm
 from node.proxy.request_metrics import ServiceTraffic
 

@@ -6,7 +6,7 @@ from node.monitoring.alert_rules.spec import ThresholdRule
 from node.monitoring.timeseries.series_names import Subject, read_subject
 from node.monitoring.timeseries.thresholds import UNCONFIRMED, Exceeded, Recovered, ThresholdMonitor
 from node.monitoring.timeseries.traffic_windows import MEASURES
-from orca.model.custom_alert_rule import CUSTOM_RULE_PREFIX, OwnRule, format_metric
+from orca.model.alerts.custom_rules import CUSTOM_RULE_PREFIX, OwnRule, format_metric
 from orca.model.ids import split_service_id
 
 MetricValues = Mapping[str, Mapping[str, float]]

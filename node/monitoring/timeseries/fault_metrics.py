@@ -4,11 +4,11 @@ from collections.abc import Collection, Iterator
 from itertools import count
 from typing import Final
 
-from consensus.state.replicated_data.lookup import groups_failing_over
+from consensus.state.queries.replicated_data.lookup import groups_failing_over
 from node.cluster.pki.ca_expiry import ca_ends
 from node.cluster.setup import ClusterServices
-from node.core.exited_servers import is_exited_server
-from node.core.observed_state_watch import WatchedObservedTable
+from node.core.services.exited_servers import is_exited_server
+from node.core.state.observed_state_watch import WatchedObservedTable
 from node.monitoring.alert_rules.cluster import (
     CLUSTER_CA_LEFT,
     INGRESS_CA_LEFT,
@@ -20,10 +20,10 @@ from node.monitoring.alert_rules.nodes import ALONE_SINCE, FIREWALL_BROKEN, NO_S
 from node.monitoring.alert_rules.services import SERVER_EXITED, SERVICE_BLOCKED
 from node.monitoring.timeseries.series_names import NODE, peer_subject, service_subject
 from node.network.setup import Network
-from orca.clock_rng_ids import Clock
-from orca.model.core_api_view import RolloutState
 from orca.model.ids import NodeId
-from orca.model.member_view import MemberState
+from orca.model.nodes.members import MemberState
+from orca.model.services.views import RolloutState
+from orca.timing.clock_rng_ids import Clock
 
 EXITS_REFRESH_TURNS: Final = 5
 

@@ -13,11 +13,11 @@ from itertools import pairwise
 from typing import Final
 
 from consensus.state.cluster import ClusterState
-from node.core.traffic_report import RecentRequests, TrafficStep
+from node.core.monitoring.traffic_report import RecentRequests, TrafficStep
 from node.monitoring.timeseries.traffic_windows import STEP_S, Steps, bad_in, requests_in
-from orca.model.core_api_view import RolloutState
 from orca.model.ids import ServiceId, split_service_id
-from orca.model.job_derivation import is_run
+from orca.model.services.views import RolloutState
+from orca.model.spec.job_derivation import is_run
 
 LAG_MS: Final = 1000 * STEP_S + 2000
 """A request is counted at the end of its step, and the clocks of nodes differ."""

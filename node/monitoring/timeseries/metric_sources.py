@@ -13,14 +13,14 @@ from consensus.driver import ReplicaDriver
 from node.cluster.membership.suspicion_reporting import SuspicionFilter
 from node.cluster.pki.tls_credentials import NodeCredentials
 from node.cluster.setup import ClusterServices
-from node.core.public_address.views import Nodes, address_failures
+from node.core.ingress.public_address.views import Nodes, address_failures
 from node.store.event_recorder import EventRecorder
 from node.store.lmdb_environment import Environment
-from orca.clock_rng_ids import Clock
-from orca.model.allocation import Allocation
-from orca.model.core_api_view import StatsView
 from orca.model.ids import NodeId
-from orca.model.member_view import GossipReply
+from orca.model.monitoring.views import StatsView
+from orca.model.nodes.members import GossipReply
+from orca.model.replicas.allocation import Allocation
+from orca.timing.clock_rng_ids import Clock
 
 PEER_TIMEOUT_S = 5.0
 CLUSTER_REFRESH_TURNS = 5

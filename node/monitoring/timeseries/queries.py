@@ -8,7 +8,7 @@ import trio
 from node.api.caller import Caller
 from node.api.peer_client import RESPONSE_TIMEOUT_S, PeerClients
 from node.api.query_param_types import SeriesOf, SeriesQuery
-from node.core.state_freshness import StateReader
+from node.core.state.freshness import StateReader
 from node.monitoring.timeseries.aggregation import Point
 from node.monitoring.timeseries.reader import SeriesReader
 from node.monitoring.timeseries.series_names import Subject, split_series
@@ -17,9 +17,9 @@ from orca.errors import (
     InvalidRequestError,
     OrcaError,
 )
-from orca.model.core_api_view import NodeSilence
 from orca.model.ids import NodeId
-from orca.model.timeseries import SeriesPoint, SeriesReply, SeriesView
+from orca.model.monitoring.timeseries import SeriesPoint, SeriesReply, SeriesView
+from orca.model.observation import NodeSilence
 
 
 @dataclass(frozen=True)

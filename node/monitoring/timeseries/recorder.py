@@ -8,7 +8,7 @@ import structlog
 import trio
 from msgspec.structs import replace
 
-from node.core.traffic_report import RecentRequests, TrafficReport
+from node.core.monitoring.traffic_report import RecentRequests, TrafficReport
 from node.monitoring.alert_rules.services import ERROR_STREAK, STALL_STREAK
 from node.monitoring.timeseries.aggregation import Minute, Recorder
 from node.monitoring.timeseries.custom_alert_rules import CustomRules
@@ -23,14 +23,14 @@ from node.monitoring.timeseries.traffic_context import TrafficContext
 from node.monitoring.timeseries.traffic_windows import STEP_S
 from node.proxy.request_metrics import ServiceTraffic
 from node.store.event_log import EventLog
-from orca.clock_rng_ids import Clock
 from orca.errors import OrcaError
-from orca.model.allocation import Allocation
-from orca.model.core_api_view import StatsView
-from orca.model.custom_alert_rule import CUSTOM_RULE_PREFIX, OwnRule
-from orca.model.event import EventKind, Severity, VolumeSize
+from orca.model.alerts.custom_rules import CUSTOM_RULE_PREFIX, OwnRule
+from orca.model.events import EventKind, Severity, VolumeSize
 from orca.model.ids import NodeId, ServiceId
+from orca.model.monitoring.views import StatsView
+from orca.model.replicas.allocation import Allocation
 from orca.model.units import Instant
+from orca.timing.clock_rng_ids import Clock
 
 POLL_S: Final = 5.0
 """Each poll of a container costs a few milliseconds; polling every second would dominate an idle node's CPU use."""

@@ -3,8 +3,8 @@
 from collections.abc import Collection
 
 from node.monitoring.timeseries.series_names import replica_subject
-from orca.model.core_api_view import StatsView
 from orca.model.ids import AllocationId
+from orca.model.monitoring.views import StatsView
 
 
 class ReplicaUsage:

@@ -15,7 +15,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from node.core.traffic_report import RecentRequests, ServiceReport, TrafficReport, TrafficStep
+from node.core.monitoring.traffic_report import RecentRequests, ServiceReport, TrafficReport, TrafficStep
 from node.monitoring.timeseries.handovers import Handover, present_steps
 from node.monitoring.timeseries.traffic_windows import (
     BAD_MIN,

@@ -4,17 +4,17 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 
 from consensus.state.cluster import ClusterState
-from node.core.node_clock import host_clock
-from node.core.observed_state_watch import WatchedObservedTable
-from node.core.traffic_report import Rejection
+from node.core.clock.node_clock import host_clock
+from node.core.monitoring.traffic_report import Rejection
+from node.core.state.observed_state_watch import WatchedObservedTable
 from node.monitoring.alert_rules.services import REJECTED_PATHS, STALLED_FOR
 from node.monitoring.silent_failures.rejected_paths import RejectedPaths
 from node.monitoring.silent_failures.stalled_work import WorkLog
 from node.monitoring.timeseries.handovers import handovers_of
 from node.monitoring.timeseries.series_names import rejection_subject, replica_subject
 from node.proxy.request_metrics import ServiceTraffic
-from orca.clock_rng_ids import Clock
 from orca.model.ids import AllocationId, ServiceId
+from orca.timing.clock_rng_ids import Clock
 
 
 class SilentFailures:

@@ -8,8 +8,8 @@ import msgspec
 from node.monitoring.alert_rules import THRESHOLD_RULES
 from node.monitoring.alert_rules.spec import ThresholdRule
 from node.monitoring.timeseries.series_names import Subject
-from orca.backup_times import format_time
-from orca.model.event import Severity
+from orca.messages.times import format_time
+from orca.model.events import Severity
 from orca.model.units import Instant, format_duration
 
 GONE_S: Final = 60.0

@@ -4,12 +4,12 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from consensus.state.cluster import ClusterState
-from node.core.traffic_report import TrafficReport
+from node.core.monitoring.traffic_report import TrafficReport
 from node.monitoring.alert_rules import RULES
 from node.monitoring.timeseries.handovers import Handover, handovers_of
 from node.monitoring.timeseries.series_names import read_subject
-from orca.model.alert import AlertRule
-from orca.model.custom_alert_rule import CUSTOM_RULE_PREFIX
+from orca.model.alerts.custom_rules import CUSTOM_RULE_PREFIX
+from orca.model.alerts.views import AlertRule
 from orca.model.ids import ServiceId
 
 

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from node.core.traffic_report import TrafficStep
+from node.core.monitoring.traffic_report import TrafficStep
 from node.monitoring.alert_rules.services import ERROR_SHARE, LATENCY_P95
 from node.monitoring.alert_rules.spec import ThresholdRule
 from node.proxy.request_metrics import latency_of

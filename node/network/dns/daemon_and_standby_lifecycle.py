@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING, Final
 import structlog
 import trio
 
-from node.core.observed_state_watch import WatchedObservedTable
-from node.core.polling import sleep_until_poll
+from node.core.clock.polling import sleep_until_poll
+from node.core.state.observed_state_watch import WatchedObservedTable
 from node.network.dns.forwarder import BEHIND_STUB, RESOLV_CONF, domains_in, reachable, read_text, servers_in
 from node.network.dns.names import search_domain
 from node.network.dns.port_redirect import PortRedirect

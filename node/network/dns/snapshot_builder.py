@@ -7,13 +7,14 @@ from typing import Final
 from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState, ServiceRecord
-from node.core.observed_state import ObservedTable
+from node.core.state.observed_state import ObservedTable
 from node.network.container_lookup_interface import LocalContainers
 from node.network.dns.names import label_of
 from node.network.dns.snapshot import Container, DnsSnapshot, Network, Replica, Service
 from node.network.service_directory import Attachments, Directory
-from orca.model.allocation import Allocation, DesiredStatus, Phase
-from orca.model.connectivity import (
+from orca.model.ids import AllocationId, NodeId, ServiceId
+from orca.model.replicas.allocation import Allocation, DesiredStatus, Phase
+from orca.model.spec.connectivity import (
     aliases_in,
     host_names,
     is_isolated,
@@ -22,8 +23,7 @@ from orca.model.connectivity import (
     options_of,
     replica_names,
 )
-from orca.model.ids import AllocationId, NodeId, ServiceId
-from orca.model.job_derivation import is_run
+from orca.model.spec.job_derivation import is_run
 
 _RUNNING: Final = frozenset({Phase.RUNNING, Phase.STOPPING})
 

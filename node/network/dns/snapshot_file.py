@@ -6,7 +6,7 @@ from typing import Final
 import msgspec
 
 from node.network.dns.snapshot import DnsSnapshot
-from orca.atomic_files import replace_file
+from orca.host.atomic_files import replace_file
 
 FILE_NAME: Final = "dns.json"
 

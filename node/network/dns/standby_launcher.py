@@ -12,8 +12,8 @@ from typing import Final
 
 import trio
 
-from node.core.detached_process import start_detached
-from node.core.polling import sleep_until_poll
+from node.core.clock.polling import sleep_until_poll
+from node.core.tasks.detached_process import start_detached
 from node.network.dns.sockets import DnsSockets
 
 LOG_NAME: Final = "dns-standby.log"

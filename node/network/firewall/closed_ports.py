@@ -19,8 +19,8 @@ from node.network.iptables.port_access import (
     Rule,
     filter_program,
 )
-from orca.model.ingress import RelayedPort
-from orca.model.node import ClosedPort
+from orca.model.nodes.facts import ClosedPort
+from orca.model.spec.ingress import RelayedPort
 
 _PORT_OPTIONS: Final = frozenset({"--dport", "--dports", "--ctorigdstport"})
 _NETWORK: Final = "ALLOWED_NETWORK"

@@ -6,7 +6,7 @@ An installed program is no evidence: enabling an idle ufw beside a provider's ow
 from typing import Final
 
 from node.network.iptables.port_access import BLOCKING, HostFilter, InputChain, Table, filter_program
-from orca.model.firewall import Firewall
+from orca.model.network.firewall import Firewall
 
 _UFW_CHAINS: Final = frozenset({"ufw-before-input", "ufw6-before-input"})
 

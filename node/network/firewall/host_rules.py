@@ -13,7 +13,7 @@ from node.network.host_commands import run_command
 from node.network.iptables.commands import Kernel
 from node.network.iptables.port_access import ANY_INTERFACE, HostFilter, InputChain, filter_program
 from orca.errors import RuntimeUnavailableError
-from orca.model.firewall import Firewall
+from orca.model.network.firewall import Firewall
 
 _CONTAINER_INTERFACES: Final = ("br-", "docker", "orca", "veth")
 

@@ -8,7 +8,7 @@ import re
 from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
-from orca.model.spec import PortSpec
+from orca.model.spec.service import PortSpec
 
 type Document = list[dict[str, Any]]
 """The objects of `nft --json`."""

@@ -10,10 +10,10 @@ from node.network.firewall.known_restrictions import KnownRestrictions
 from node.network.iptables.port_access import USER_CHAIN, HostFilter, PortAccess, filter_program, restricting_rules
 from orca.errors import ConflictError
 from orca.model.ids import NodeId, ServiceId, display_name
-from orca.model.ingress import RelayedPort
-from orca.model.node import ClosedPort
-from orca.model.published_ports import ipv6_ports, loopback_relays_of, public_relays_of
-from orca.model.spec import PortSpec, RuntimeKind, ServiceSpec
+from orca.model.ingress.published_ports import ipv6_ports, loopback_relays_of, public_relays_of
+from orca.model.nodes.facts import ClosedPort
+from orca.model.spec.ingress import RelayedPort
+from orca.model.spec.service import PortSpec, RuntimeKind, ServiceSpec
 
 
 class ServedPort(NamedTuple):

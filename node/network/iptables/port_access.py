@@ -19,7 +19,7 @@ from typing import Final, NamedTuple
 import msgspec
 
 from node.network.address_set import AddressSet
-from orca.model.ingress import RelayedPort
+from orca.model.spec.ingress import RelayedPort
 
 USER_CHAIN: Final = "DOCKER-USER"
 ANY_INTERFACE: Final = "?"

@@ -13,7 +13,7 @@ from ipaddress import IPv4Address, IPv4Network
 from itertools import permutations
 from typing import Final
 
-from node.core.packet_mark import FOR_REPLICA
+from node.core.network.packet_mark import FOR_REPLICA
 from node.network.address_leases import DYNAMIC_ADDRESSES
 from node.network.forwarding_table import Container, Inherited, ServiceRoute, Table
 from node.network.iptables.verification import RulesByChain

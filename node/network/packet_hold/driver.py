@@ -9,10 +9,10 @@ import structlog
 import trio
 
 from consensus.state.cluster import ClusterState
-from consensus.state.schema_gates import SchemaGate
-from node.core.callback_hooks import Hook
-from node.core.observed_state_watch import WatchedObservedTable
-from node.core.polling import next_poll_at
+from consensus.state.schema_changes import SchemaGate
+from node.core.clock.polling import next_poll_at
+from node.core.state.observed_state_watch import WatchedObservedTable
+from node.core.tasks.callback_hooks import Hook
 from node.network import netlink
 from node.network.address_leases import AddressLeases
 from node.network.bridge_setup import HeldBridges, has_ipv6

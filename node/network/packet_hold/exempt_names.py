@@ -8,7 +8,7 @@ from typing import Final
 import trio
 
 from consensus.state.cluster import ClusterState
-from node.core.polling import sleep_until_poll
+from node.core.clock.polling import sleep_until_poll
 from node.network.packet_hold.policy import exempt_names
 from orca.model.ids import AllocationId, NodeId, ServiceId
 

@@ -11,10 +11,10 @@ from node.network.address_leases import Lease
 from node.network.held_projects import guarded_projects, project_hold
 from node.network.packet_hold.policy import Holds, ResolvedNames, Sender, sender_of
 from node.runtime.network_attachment_types import Neighbour
-from orca.model.allocation import Allocation, DesiredStatus
-from orca.model.connectivity import network_id
 from orca.model.ids import AllocationId, NodeId, ProjectName, ServiceId
-from orca.model.spec import ServiceSpec
+from orca.model.replicas.allocation import Allocation, DesiredStatus
+from orca.model.spec.connectivity import network_id
+from orca.model.spec.service import ServiceSpec
 
 
 class Plan(msgspec.Struct, frozen=True, kw_only=True):

@@ -8,11 +8,11 @@ from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
 from node.network.held_projects import holds_replies, is_cut_off, project_hold
-from orca.model.failover import WriteHold
+from orca.model.failover.settings import WriteHold
+from orca.model.failover.unheld_calls import ALL_CALLS, parse_callee
 from orca.model.ids import ProjectName, ServiceId
-from orca.model.replication import replicates_itself
-from orca.model.spec import Protocol, ServiceSpec
-from orca.model.unheld_calls import ALL_CALLS, parse_callee
+from orca.model.replicas.replication import replicates_itself
+from orca.model.spec.service import Protocol, ServiceSpec
 
 type Holds = tuple[WriteHold, ...]
 """A packet leaves once all of these have confirmed. Without any, it is dropped."""

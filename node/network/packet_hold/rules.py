@@ -10,7 +10,7 @@ from collections.abc import Iterator, Mapping
 from ipaddress import IPv4Network, IPv6Network, ip_network
 from typing import Final, NamedTuple
 
-from node.core.packet_mark import FOR_REPLICA, MAY_LEAVE, OWN_TRAFFIC_CLASS
+from node.core.network.packet_mark import FOR_REPLICA, MAY_LEAVE, OWN_TRAFFIC_CLASS
 from node.network.packet_hold import expressions as nft
 from node.network.packet_hold.expressions import ACCEPT, DROP, Is, arrives_on, compare, has_bit, jump
 from node.network.packet_hold.plan import Plan

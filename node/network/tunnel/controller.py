@@ -9,7 +9,7 @@ import structlog
 import trio
 
 from consensus.state.commands import SetTunnel
-from consensus.state.records import NodeRecord, TunnelEndpoint
+from consensus.state.records.nodes import NodeRecord, TunnelEndpoint
 from node.cluster.setup import ClusterServices
 from node.feature import NodeContext
 from node.network.subnet_allocator import SubnetAllocator, host_routes
@@ -19,10 +19,10 @@ from node.network.tunnel.host_setup import TunnelDevice
 from node.network.tunnel.peer_planning import Obstacle, PeerPlan, host_of, is_remote, plan_peers
 from node.network.tunnel.probe_schedule import mtu_pause_s
 from node.network.tunnel.prober import Prober
-from orca.backoff import Backoff
 from orca.errors import OrcaError, RuntimeUnavailableError
-from orca.model.doctor import TunnelReport
 from orca.model.ids import NodeId
+from orca.model.monitoring.doctor import TunnelReport
+from orca.timing.backoff import Backoff
 
 _log = structlog.get_logger("orca.network")
 VERIFY_S: Final = 10.0

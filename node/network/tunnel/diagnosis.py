@@ -2,10 +2,10 @@
 
 from collections.abc import Collection, Iterable, Iterator
 
-from consensus.state.records import NodeRecord
+from consensus.state.records.nodes import NodeRecord
 from node.network.tunnel.peer_planning import Obstacle, PeerPlan, is_remote
-from orca.model.doctor import PathKind, PathView
 from orca.model.ids import NodeId
+from orca.model.monitoring.doctor import PathKind, PathView
 
 
 def describe_paths(

@@ -8,7 +8,7 @@ from typing import Final
 
 import trio
 
-from consensus.state.records import TunnelEndpoint
+from consensus.state.records.nodes import TunnelEndpoint
 from node.network.tunnel.interface import Interface, Link, tunnel_mtu
 from node.network.tunnel.peer_planning import Obstacle, PeerPlan
 from node.network.tunnel.vxlan import Vxlan
@@ -16,8 +16,8 @@ from node.network.tunnel.vxlan_firewall import VxlanFirewall
 from node.network.tunnel.wireguard import WireGuard, load_private_key, public_key, wait_for_exit
 from orca.config import NodeConfig
 from orca.errors import RuntimeUnavailableError
-from orca.model.doctor import PathKind
-from orca.model.node import Transport
+from orca.model.monitoring.doctor import PathKind
+from orca.model.nodes.facts import Transport
 
 KEY_FILE: Final = "tunnel.key"
 _KINDS: Final = {"wireguard": PathKind.WIREGUARD, "tun": PathKind.WIREGUARD_GO, "vxlan": PathKind.VXLAN}

@@ -5,10 +5,10 @@ from ipaddress import IPv4Address, IPv4Network, ip_address
 
 import msgspec
 
-from consensus.state.records import NodeRecord, TunnelEndpoint
+from consensus.state.records.nodes import NodeRecord, TunnelEndpoint
 from node.network.subnet_plan import tunnel_address
 from orca.model.ids import NodeId
-from orca.model.node import Transport
+from orca.model.nodes.facts import Transport
 
 
 class Peer(msgspec.Struct, frozen=True, kw_only=True):

@@ -3,7 +3,7 @@
 from ipaddress import IPv4Address
 from typing import Final
 
-from consensus.state.records import TunnelEndpoint
+from consensus.state.records.nodes import TunnelEndpoint
 from node.network.host_commands import run_command
 from node.network.tunnel.interface import Interface, Link, is_local_address, read_json, run_batch
 from node.network.tunnel.peer_planning import PeerPlan

@@ -6,7 +6,7 @@ firewall still applies.
 
 from typing import Final
 
-from consensus.state.records import TunnelEndpoint
+from consensus.state.records.nodes import TunnelEndpoint
 from node.network.host_commands import run_command, succeeds
 from node.network.iptables.listings import RuleListings
 from node.network.tunnel.peer_planning import PeerPlan

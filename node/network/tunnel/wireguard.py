@@ -10,12 +10,12 @@ from typing import Final
 import trio
 from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 
-from consensus.state.records import TunnelEndpoint
+from consensus.state.records.nodes import TunnelEndpoint
 from node.network.host_commands import CALL_S, run_command, succeeds
 from node.network.tunnel.interface import Interface, Link
 from node.network.tunnel.peer_planning import PeerPlan
-from orca.child_processes import last_line, run_program
 from orca.errors import RuntimeUnavailableError
+from orca.host.child_processes import last_line, run_program
 
 _SOCKETS: Final = Path("/var/run/wireguard")
 _EXIT_S: Final = 2.0

@@ -14,7 +14,7 @@ from urllib.parse import SplitResult, urlsplit
 import structlog
 import trio
 
-from node.core.egress_connector import Guard, connect
+from node.core.network.egress_connector import Guard, connect
 from node.proxy.access.basic_auth import PasswordChecker
 from node.proxy.access.cluster_rate_limit import ClusterRates
 from node.proxy.access.rate_limit import RateLimiter, client_key
@@ -23,13 +23,13 @@ from node.proxy.http1.header_forwarding_rules import FORWARDING_HEADERS, HOP_BY_
 from node.proxy.http1.header_parser import Field, RequestHead
 from node.proxy.routing.route_policy import RoutePolicy, redirect_url
 from orca.client.tls import tls_connector
-from orca.clock_rng_ids import Clock
 from orca.errors import OrcaError
-from orca.host_trust import client_context
+from orca.host.host_trust import client_context
 from orca.http import Connect, HttpClient, HttpReply, tcp_connector
 from orca.http.messages import Headers
 from orca.model.ids import ServiceId
-from orca.model.route_rules import AskSpec, RateSpec
+from orca.model.spec.route_rules import AskSpec, RateSpec
+from orca.timing.clock_rng_ids import Clock
 
 _log = structlog.get_logger(__name__)
 ReadSecret = Callable[[ServiceId, str], Awaitable[bytes]]

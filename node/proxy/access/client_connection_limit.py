@@ -5,7 +5,7 @@ from collections import Counter
 from typing import Final
 from weakref import WeakKeyDictionary
 
-from orca.clock_rng_ids import Clock
+from orca.timing.clock_rng_ids import Clock
 
 RECOUNT_S: Final = 0.1
 CLIENTS_MAX: Final = 10_000

@@ -9,7 +9,7 @@ from ipaddress import ip_address
 from typing import Final
 
 from node.proxy.access.cluster_rate_limit import ClusterRates
-from orca.model.route_rules import RateSpec
+from orca.model.spec.route_rules import RateSpec
 
 KEYS_MAX: Final = 100_000
 _ROUNDING_S: Final = 1e-9

@@ -8,7 +8,7 @@ asking it (`cacheability`).
 `confirmations` is the way to a confirmation for both paths. The responses under one hold share them in a
 `confirmation_queue`. While nothing is written, a permit confirms a whole batch of the reactor at once
 (`node.app_data.replication.permits`). The fast path then releases each `held_response`. The slow path uses
-`node.proxy.output_gate`, and `held_output` for streams.
+`node.proxy.output_hold`, and `held_output` for streams.
 
 The hold of a read says so. An owner confirms it at once if the cluster has recorded that no standby is left
 (`consensus.failover`). The proxy never decides that itself, because its table may be outdated.

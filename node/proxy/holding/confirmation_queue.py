@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 import trio
 
 from node.proxy.transport.epoll_reactor import Reactor
-from orca.model.failover import WriteHold
+from orca.model.failover.settings import WriteHold
 
 type OnOutcome = Callable[[bool], None]
 """Receives whether the confirmation has succeeded."""

@@ -10,11 +10,11 @@ import structlog
 import trio
 
 from node.proxy.holding.confirmation_queue import ConfirmationQueue, Confirmers, OnOutcome
-from node.proxy.output_gate import READ_AHEAD_S, ConfirmWrites, confirm_nothing
+from node.proxy.output_hold import READ_AHEAD_S, ConfirmWrites, confirm_nothing
 from node.proxy.transport.epoll_reactor import Reactor
 from node.proxy.transport.next_batch import NextBatch
 from orca.errors import NotAvailableError, OrcaError
-from orca.model.failover import WriteHold
+from orca.model.failover.settings import WriteHold
 
 _log = structlog.get_logger("orca.proxy")
 

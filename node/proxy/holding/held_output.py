@@ -13,12 +13,12 @@ from typing import Final
 
 import trio
 
-from node.core.wakeup import Wakeup
+from node.core.tasks.wakeup import Wakeup
 from node.proxy.errors import ClientGoneError, TransportError
-from node.proxy.output_gate import ConfirmWrites
+from node.proxy.output_hold import ConfirmWrites
 from node.proxy.transport.buffered_socket import READ_BYTES, BufferedSocket
 from orca.errors import OrcaError
-from orca.model.failover import WriteHold
+from orca.model.failover.settings import WriteHold
 
 WINDOW_BYTES_MIN: Final = 128 * 1024
 WINDOW_BYTES_MAX: Final = 64 * 2**20

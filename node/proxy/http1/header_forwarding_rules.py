@@ -4,7 +4,7 @@ import re
 from collections.abc import Iterable
 from typing import Final
 
-from node.core.client_address import Origin
+from node.core.ingress.client_address import Origin
 from node.proxy.http1.header_parser import Field, Framing, RequestHead, ResponseHead, normalize_header_name
 
 HOP_BY_HOP: Final = frozenset(

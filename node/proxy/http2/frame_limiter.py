@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from orca.token_bucket import TokenBucket
+from orca.timing.token_bucket import TokenBucket
 
 FRAMES_MAX: Final = 1000
 """Burst size: a browser that leaves a page with a hundred images resets every stream."""

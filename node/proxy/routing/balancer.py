@@ -4,8 +4,8 @@ from collections.abc import Callable, Collection, Sequence
 
 from node.proxy.limits import HOP
 from node.proxy.routing.route_table import Target
-from orca.clock_rng_ids import Rng
 from orca.model.ids import AllocationId
+from orca.timing.clock_rng_ids import Rng
 
 
 def pick_target(

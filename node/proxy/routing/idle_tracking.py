@@ -2,7 +2,7 @@
 
 from collections.abc import Collection
 
-from node.core.callback_hooks import Hook
+from node.core.tasks.callback_hooks import Hook
 from orca.model.ids import ServiceId
 
 

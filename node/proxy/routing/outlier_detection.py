@@ -16,9 +16,9 @@ from typing import Final
 import msgspec
 
 from node.proxy.routing.route_table import Target
-from orca.backoff import Backoff
 from orca.model.ids import AllocationId
 from orca.model.units import Instant
+from orca.timing.backoff import Backoff
 
 STREAK: Final = 5
 EJECT_S: Final = 10.0

@@ -11,7 +11,7 @@ import msgspec
 from node.proxy.errors import BadHeadError
 from node.proxy.http1.header_parser import FRAMING_FIELDS, Field, normalize_header_name, parse_field
 from orca.model.ids import AllocationId
-from orca.model.route_rules import NO_RULES, AskSpec, RedirectSpec, RouteRules
+from orca.model.spec.route_rules import NO_RULES, AskSpec, RedirectSpec, RouteRules
 
 type Network = IPv4Network | IPv6Network
 SECURITY_FIELDS: Final[tuple[Field, ...]] = (

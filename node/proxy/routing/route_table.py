@@ -11,12 +11,12 @@ from node.proxy.http1.header_parser import Field, RequestHead
 from node.proxy.http1.path_normalization import segments_of
 from node.proxy.routing.route_policy import RoutePolicy, compile_policy
 from node.proxy.routing.weighted_round_robin import turns_of
-from orca.model.domains import ANY_DOMAIN, OWN_PROJECT, covering
-from orca.model.failover import WriteHold
+from orca.model.failover.settings import WriteHold
 from orca.model.ids import AllocationId, NodeId, ProjectName, ServiceId, SpecRevision, split_service_id
-from orca.model.ingress import RelayedPort
-from orca.model.route_rules import NO_RULES, RouteRules
-from orca.model.spec import Protocol, RouteSpec
+from orca.model.ingress.domains import ANY_DOMAIN, OWN_PROJECT, covering
+from orca.model.spec.ingress import RelayedPort
+from orca.model.spec.route_rules import NO_RULES, RouteRules
+from orca.model.spec.service import Protocol, RouteSpec
 
 _PUBLISHED_TIMEOUT_S: Final = 86_400.0
 """A server that publishes port 80 has timeouts of its own."""

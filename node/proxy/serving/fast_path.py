@@ -15,7 +15,7 @@ from typing import Final, Protocol
 
 import trio
 
-from node.core.client_address import Origin
+from node.core.ingress.client_address import Origin
 from node.proxy.errors import ClientGoneError
 from node.proxy.http1.header_forwarding_rules import IDEMPOTENT
 from node.proxy.http1.header_parser import Field

@@ -7,7 +7,7 @@ from typing import Final, Protocol
 import msgspec
 import trio
 
-from node.core.client_address import Origin
+from node.core.ingress.client_address import Origin
 from node.proxy.access.access_control import Admission
 from node.proxy.access_log_format import CLIENT_LEFT, AccessRecord
 from node.proxy.errors import BadBodyError, RejectedRequestError
@@ -17,7 +17,7 @@ from node.proxy.http1.body_framing import LAST_CHUNK, ChunkedReader, encode_chun
 from node.proxy.http1.compression import GzipChunks, accepts_gzip, compressed_fields, is_compressible
 from node.proxy.http1.header_parser import RESPONSE_HEAD_END, Framing
 from node.proxy.limits import ProxyLimits
-from node.proxy.output_gate import READ_AHEAD_BYTES, unconfirmed
+from node.proxy.output_hold import READ_AHEAD_BYTES, unconfirmed
 from node.proxy.routing.route_policy import RoutePolicy, fields_of
 from node.proxy.routing.route_table import Route, Target
 from node.proxy.serving.fast_parser import PlainReader, PlainRequest, PlainResponse
@@ -26,7 +26,7 @@ from node.proxy.shared_state import ProxyState
 from node.proxy.transport.buffered_socket import HALF_CLOSED_S, READ_BYTES, BufferedSocket, Connected, is_secure
 from node.proxy.transport.epoll_reactor import BROKEN, READABLE, WRITABLE, Reactor
 from node.proxy.transport.splice_pipes import Pipe, PipePool
-from orca.model.failover import WriteHold
+from orca.model.failover.settings import WriteHold
 
 SPLICE_FROM_BYTES: Final = 64 * 1024
 """Minimum body size for splicing; below it, the two extra system calls cost more than copying."""

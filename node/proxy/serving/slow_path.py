@@ -5,7 +5,7 @@ from http import HTTPStatus
 import h11
 import trio
 
-from node.core.trace_spans import ActiveSpan, Attributes
+from node.core.monitoring.trace_spans import ActiveSpan, Attributes
 from node.proxy.access_log_format import CLIENT_LEFT, AccessRecord
 from node.proxy.errors import BadHeadError, ClientGoneError, RejectedRequestError, UpstreamLostError
 from node.proxy.http1.error_pages import rejection_response

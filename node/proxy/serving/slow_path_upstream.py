@@ -8,7 +8,7 @@ import h11
 import trio
 from msgspec.structs import replace
 
-from node.core.trace_spans import ActiveSpan
+from node.core.monitoring.trace_spans import ActiveSpan
 from node.proxy.access.access_control import Admission
 from node.proxy.byte_relay import run_tunnel
 from node.proxy.errors import (
@@ -41,7 +41,7 @@ from node.proxy.http1.header_parser import (
     ResponseScanner,
     parse_response_head,
 )
-from node.proxy.output_gate import UploadPacer, read_ahead, unconfirmed
+from node.proxy.output_hold import UploadPacer, read_ahead, unconfirmed
 from node.proxy.published_web_ports import ForGate, as_sent
 from node.proxy.routing.request_queue import QueueDeadline
 from node.proxy.routing.route_policy import RoutePolicy, cookie_in
@@ -50,9 +50,9 @@ from node.proxy.serving.fast_path_upstream import Handover
 from node.proxy.shared_state import ProxyState
 from node.proxy.transport.buffered_socket import BufferedSocket, is_secure
 from orca.errors import OrcaError
-from orca.model.failover import WriteHold
+from orca.model.failover.settings import WriteHold
 from orca.model.ids import AllocationId, ServiceId
-from orca.model.published_ports import WEB_PORTS
+from orca.model.ingress.published_ports import WEB_PORTS
 
 _CONTINUE = b"HTTP/1.1 100 Continue\r\n\r\n"
 

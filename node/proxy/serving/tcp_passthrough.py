@@ -12,7 +12,7 @@ from typing import Final, Protocol
 import structlog
 import trio
 
-from node.core.client_address import plain_address
+from node.core.ingress.client_address import plain_address
 from node.proxy.byte_relay import run_tunnel
 from node.proxy.errors import ClientGoneError, TransportError, UpstreamLostError
 from node.proxy.routing.request_queue import QueueDeadline

@@ -19,7 +19,7 @@ from node.proxy.shared_state import ProxyState
 from node.proxy.transport.buffered_socket import BufferedSocket, reset_socket
 from node.proxy.transport.client_hello import HELLO_BYTES_MAX, ClientHello, read_hello
 from node.proxy.transport.tls_server_socket import TlsAcceptor, TlsSocket
-from orca.model.published_ports import WEB_PORTS
+from orca.model.ingress.published_ports import WEB_PORTS
 
 _log = structlog.get_logger("orca.proxy")
 SILENCE_S: Final = 0.5

@@ -9,8 +9,8 @@ import msgspec
 import structlog
 import trio
 
+from node.core.network.framing import FrameReader, encode_frame
 from orca.errors import UNREADABLE, PeerProtocolError
-from orca.framing import FrameReader, encode_frame
 
 _log = structlog.get_logger("orca.proxy")
 

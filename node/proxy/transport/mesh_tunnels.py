@@ -21,7 +21,7 @@ from typing import Final
 import structlog
 import trio
 
-from node.core.replica_connection import connect_to_replica
+from node.core.network.replica_connection import connect_to_replica
 from node.mesh.driver import Mesh
 from node.mesh.stream_purpose import Purpose
 from node.mesh.streams import MeshStream
@@ -29,9 +29,9 @@ from node.proxy.routing.route_table import Target
 from node.proxy.transport.datagram_relay import datagram_socket, relay_datagrams
 from node.proxy.transport.socket_pairs import open_connection_pair
 from orca.errors import InvalidRequestError, NotFoundError, OrcaError, PeerProtocolError, RuntimeUnavailableError
-from orca.model.allocation import Endpoint
 from orca.model.ids import AllocationId, NodeId
-from orca.model.spec import Protocol
+from orca.model.replicas.allocation import Endpoint
+from orca.model.spec.service import Protocol
 
 _log = structlog.get_logger("orca.proxy")
 CONNECT_S: Final = 5.0

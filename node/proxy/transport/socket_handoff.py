@@ -14,7 +14,7 @@ from collections.abc import Iterable, MutableMapping
 from contextlib import suppress
 from typing import Final, NoReturn
 
-from node.core.listen_addresses import join_host_port
+from node.core.network.listen_addresses import join_host_port
 
 _FIRST: Final = 3
 _INTERNET: Final = (socket.AF_INET, socket.AF_INET6)

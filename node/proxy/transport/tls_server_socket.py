@@ -19,7 +19,7 @@ from typing import Final
 import structlog
 import trio
 
-from node.core.tls_key_loading import load_chain
+from node.core.host.tls_key_loading import load_chain
 from node.proxy.routing.sni_table import CertificateTable, Chain, build_certificate_table
 
 _log = structlog.get_logger("orca.proxy")

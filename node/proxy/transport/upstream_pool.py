@@ -10,15 +10,15 @@ from weakref import WeakSet
 
 import trio
 
-from node.core.replica_connection import connect_to_replica, replica_socket
+from node.core.network.replica_connection import connect_to_replica, replica_socket
 from node.proxy.errors import UpstreamLostError
 from node.proxy.limits import ProxyLimits
 from node.proxy.routing.route_table import Target
 from node.proxy.transport.buffered_socket import BufferedSocket, bare_socket
 from node.proxy.transport.epoll_reactor import BROKEN, READABLE, Reactor
-from orca.clock_rng_ids import Clock
 from orca.model.ids import AllocationId
 from orca.model.units import Instant
+from orca.timing.clock_rng_ids import Clock
 
 type _Key = tuple[AllocationId, str, int, bool, str]
 SILENCE_MS: Final = 5000

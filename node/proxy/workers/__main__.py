@@ -20,9 +20,9 @@ import trio
 from node.app_data.replication.permits.exact_check import ExactCheck
 from node.app_data.replication.permits.local_confirmations import LocalConfirmations
 from node.app_data.replication.permits.permit import Permit
-from node.core.clock_and_ids import SystemClock
-from node.core.logging import configure_logging
-from node.core.trace_spans import Tracer
+from node.core.clock.real_clock import SystemClock
+from node.core.monitoring.logging import configure_logging
+from node.core.monitoring.trace_spans import Tracer
 from node.proxy.byte_relay import run_tunnel
 from node.proxy.errors import ClientGoneError, TransportError
 from node.proxy.routing.route_table import RoutedService, Target, build_route_table
@@ -58,7 +58,7 @@ from node.proxy.workers.messages import (
     for_worker,
 )
 from orca.errors import NotAvailableError
-from orca.model.failover import WriteHold
+from orca.model.failover.settings import WriteHold
 from orca.model.ids import ServiceId
 
 _log = structlog.get_logger("orca.proxy")

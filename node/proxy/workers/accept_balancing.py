@@ -7,7 +7,7 @@ import mmap
 import os
 from typing import Final
 
-from node.core.system_calls import create_memory_file
+from node.core.host.system_calls import create_memory_file
 
 WORKERS_MAX: Final = 64
 _BYTES: Final = 4 * WORKERS_MAX

@@ -2,8 +2,8 @@
 
 import msgspec
 
-from node.core.acme_challenge import ChallengeResponse
-from node.core.trace_spans import Span
+from node.core.ingress.acme_challenge import ChallengeResponse
+from node.core.monitoring.trace_spans import Span
 from node.proxy.published_web_ports import ForGate
 from node.proxy.request_metrics import ServiceTraffic
 from node.proxy.routing.route_policy import ELSEWHERE
@@ -11,9 +11,9 @@ from node.proxy.routing.route_table import RoutedService, Target
 from node.proxy.routing.sni_table import Chain
 from node.proxy.shared_state import ProxyStats
 from orca.config import LogFormat, ProxySection
-from orca.model.failover import WriteHold
+from orca.model.failover.settings import WriteHold
 from orca.model.ids import AllocationId, ServiceId
-from orca.model.route_rules import NO_RULES, RouteRules
+from orca.model.spec.route_rules import NO_RULES, RouteRules
 
 
 class Begin(msgspec.Struct, frozen=True, kw_only=True, tag="Begin"):

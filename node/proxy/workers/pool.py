@@ -13,8 +13,8 @@ import msgspec
 import structlog
 import trio
 
-from node.core.acme_challenge import ChallengeResponse
-from node.core.trace_spans import Tracer
+from node.core.ingress.acme_challenge import ChallengeResponse
+from node.core.monitoring.trace_spans import Tracer
 from node.proxy.holding.confirmations import IssuePermit
 from node.proxy.published_web_ports import ForGate
 from node.proxy.request_metrics import NO_TRAFFIC, ServiceTraffic
@@ -47,9 +47,9 @@ from node.proxy.workers.messages import (
     StopAccepting,
     WorkerMessage,
 )
-from orca.backoff import Backoff
-from orca.child_processes import reap
+from orca.host.child_processes import reap
 from orca.model.ids import AllocationId, ServiceId
+from orca.timing.backoff import Backoff
 
 _log = structlog.get_logger("orca.proxy")
 SILENT_S: Final = 20.0

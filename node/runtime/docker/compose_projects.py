@@ -12,8 +12,8 @@ from node.runtime.docker.errors import DockerApiError, as_error
 from node.runtime.docker.ownership import LABEL_CLUSTER, LABEL_PROJECT
 from node.runtime.docker.running_containers import running_with_mounts
 from orca.errors import OrcaError
-from orca.model.compose_project_view import ComposeContainer
 from orca.model.ids import ProjectName
+from orca.model.projects.compose_adoption import ComposeContainer
 
 if TYPE_CHECKING:
     import docker

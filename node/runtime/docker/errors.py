@@ -12,7 +12,7 @@ from orca.errors import (
     PortTakenError,
     RuntimeFailedError,
 )
-from orca.model.image_reference import parse_reference
+from orca.model.images.references import parse_reference
 
 _PORT_TAKEN: Final = re.compile(
     r"port is already allocated|address already in use|ports are not available|port is already in use"

@@ -12,8 +12,8 @@ from typing import Any
 import msgspec
 
 from orca.errors import RuntimeFailedError
-from orca.model.image_reference import DEFAULT_REGISTRY, registry_name
-from orca.model.registry_credentials import RegistryCredentials
+from orca.model.images.references import DEFAULT_REGISTRY, registry_name
+from orca.model.images.registry_credentials import RegistryCredentials
 
 
 class Login(msgspec.Struct, frozen=True, kw_only=True):

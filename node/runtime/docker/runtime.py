@@ -13,8 +13,8 @@ import msgspec
 import structlog
 import trio
 
-from node.core.callback_hooks import Hook
-from node.core.engine_limits import missing_capabilities
+from node.core.host.engine_limits import missing_capabilities
+from node.core.tasks.callback_hooks import Hook
 from node.runtime.docker.compose_projects import ComposeProjects
 from node.runtime.docker.container import operations as container_operations
 from node.runtime.docker.container.create_request import create_body, endpoints_of, instance_filter, networks_of
@@ -88,9 +88,7 @@ from node.runtime.interface import (
     Workload,
 )
 from node.runtime.network_attachment_types import Attachment, Neighbour, PublishedPort
-from node.runtime.pause_gate import PauseGate
-from orca.backoff import Backoff
-from orca.clock_rng_ids import Clock
+from node.runtime.pause_lock import PauseGate
 from orca.errors import (
     UNREADABLE,
     InstanceNotFoundError,
@@ -99,15 +97,18 @@ from orca.errors import (
     RuntimeFailedError,
     RuntimeUnavailableError,
 )
-from orca.model.allocation import Endpoint
-from orca.model.connectivity import is_isolated
-from orca.model.core_api_view import ImageBuild, MountSpace
 from orca.model.ids import AllocationId, ClusterId, NodeId, ServiceId
-from orca.model.image_pin import image_of, pin_of
-from orca.model.listener import Listener
-from orca.model.node import RuntimeState
-from orca.model.spec import ContainerImage, RuntimeKind, ServiceSpec
+from orca.model.images.build_request import ImageBuild
+from orca.model.images.pins import image_of, pin_of
+from orca.model.monitoring.views import MountSpace
+from orca.model.nodes.facts import RuntimeState
+from orca.model.replicas.allocation import Endpoint
+from orca.model.replicas.listener import Listener
+from orca.model.spec.connectivity import is_isolated
+from orca.model.spec.service import ContainerImage, RuntimeKind, ServiceSpec
 from orca.model.units import WallMs
+from orca.timing.backoff import Backoff
+from orca.timing.clock_rng_ids import Clock
 
 _log = structlog.get_logger("orca.docker")
 RECONNECT_WAIT_S: Final = 2.0

@@ -10,8 +10,8 @@ import trio
 
 from node.runtime.gpu.fault_messages import LOST, fault_message, fault_severity, is_fatal, lost_message, xid_text
 from node.runtime.gpu.nvml import GpuFault, GpuReading, GpuSession, Nvml
-from orca.model.event import EventKind, Severity
-from orca.model.gpu import GpuFacts
+from orca.model.events import EventKind, Severity
+from orca.model.spec.gpu import GpuFacts
 
 READ_S: Final = 5.0
 RETRY_S: Final = 60.0

@@ -3,7 +3,7 @@
 from typing import Final
 
 from node.runtime.gpu.nvml import GpuFault
-from orca.model.event import Severity
+from orca.model.events import Severity
 
 _APPLICATION_XIDS: Final = frozenset({11, 13, 25, 31, 32, 43, 45, 68, 69, 80, 109})
 """Those after which NVIDIA's Kubernetes device plugin considers a GPU healthy, or the catalog says to check the app."""

@@ -6,7 +6,7 @@ from typing import Any, Final, Protocol
 
 import msgspec
 
-from orca.model.gpu import GpuFacts
+from orca.model.spec.gpu import GpuFacts
 from orca.model.units import Bytes
 
 GPUS_MAX: Final = 64

@@ -13,7 +13,7 @@ from node.runtime.wasm.guest_threads import Outcome
 from node.runtime.wasm.wasi.host import Host, running
 from node.runtime.wasm.wasi.registry import Resource
 from node.runtime.wasm.wasi_command_runner import EXIT_TRAP, classify_exit, forget, limit_store, set_wasi, watch
-from orca.model.spec import WasmWorld
+from orca.model.spec.service import WasmWorld
 
 
 def run_component(program: Program, host: Host, world: WasmWorld | None, *arguments: Resource) -> Outcome:

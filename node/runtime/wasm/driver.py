@@ -40,8 +40,6 @@ from node.runtime.wasm.logs import AllocationLog
 from node.runtime.wasm.mounts import prepare_mounts
 from node.runtime.wasm.request_handlers import WagiHandler
 from node.runtime.wasm.wasi_command_runner import EXIT_ABANDONED, EXIT_STOPPED, define_host, run_core
-from orca import safe_paths
-from orca.clock_rng_ids import Clock
 from orca.errors import (
     ConflictError,
     InstanceNotFoundError,
@@ -51,13 +49,15 @@ from orca.errors import (
     RuntimeFailedError,
     RuntimeUnavailableError,
 )
-from orca.model.allocation import Endpoint, PrepareProgress
-from orca.model.allowed_hosts import AllowedHosts
+from orca.host import safe_paths
 from orca.model.ids import AllocationId, BlobDigest, ClusterId, NodeId
-from orca.model.job_derivation import EVENT_VARIABLE
-from orca.model.node import RuntimeState
-from orca.model.spec import MountKind, Protocol, RuntimeKind, ServiceSpec, WasmModule, WasmWorld
+from orca.model.network.allowed_hosts import AllowedHosts
+from orca.model.nodes.facts import RuntimeState
+from orca.model.replicas.allocation import Endpoint, PrepareProgress
+from orca.model.spec.job_derivation import EVENT_VARIABLE
+from orca.model.spec.service import MountKind, Protocol, RuntimeKind, ServiceSpec, WasmModule, WasmWorld
 from orca.model.units import WallMs
+from orca.timing.clock_rng_ids import Clock
 
 if TYPE_CHECKING:
     from node.runtime.wasm.guest_network import ClusterAccess, GuestNetwork

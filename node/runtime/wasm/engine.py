@@ -29,9 +29,9 @@ from node.runtime.wasm.compiler import (
     make_engine,
 )
 from node.runtime.wasm.guest_threads import Ticker
-from orca.atomic_files import replace_file
 from orca.errors import ModuleInvalidError, RuntimeFailedError
-from orca.model.spec import WasmWorld
+from orca.host.atomic_files import replace_file
+from orca.model.spec.service import WasmWorld
 
 if TYPE_CHECKING:
     import wasmtime

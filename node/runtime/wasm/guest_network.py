@@ -13,11 +13,11 @@ from typing import Final, Protocol
 import structlog
 import trio
 
-from node.core.egress_connector import DeniedError, look_up
+from node.core.network.egress_connector import DeniedError, look_up
 from node.runtime.wasm.held_sending import HeldSending
-from orca.model.allowed_hosts import Address, AllowedHosts, canonical_address
 from orca.model.ids import AllocationId
-from orca.model.spec import ServiceSpec
+from orca.model.network.allowed_hosts import Address, AllowedHosts, canonical_address
+from orca.model.spec.service import ServiceSpec
 
 _log = structlog.get_logger("orca.wasm")
 CONNECTIONS_MAX: Final = 256

@@ -5,7 +5,7 @@ from typing import Final
 
 import msgspec
 
-from orca.safe_paths import Directory
+from orca.host.safe_paths import Directory
 
 MEMORY_BYTES_DEFAULT: Final = 256 * 2**20
 """The default memory limit; one is always needed, because guests share the node's process."""

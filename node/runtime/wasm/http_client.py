@@ -13,11 +13,11 @@ import h11
 import msgspec
 import trio
 
-from node.core.egress_connector import DeniedError
+from node.core.network.egress_connector import DeniedError
 from node.runtime.wasm.byte_pipe import Pipe
 from node.runtime.wasm.guest_network import GuestNetwork
 from node.runtime.wasm.wagi import Headers, Response
-from orca.host_trust import client_context
+from orca.host.host_trust import client_context
 
 _HEAD_BYTES_MAX: Final = 64 * 1024
 _READ_BYTES: Final = 64 * 1024

@@ -14,7 +14,7 @@ from node.runtime.wasm.wagi import MalformedOutputError, Request, Response
 from node.runtime.wasm.wasi.host import Host
 from node.runtime.wasm.wasi.http_types import IncomingRequest, ResponseOutparam
 from node.runtime.wasm.wasi_command_runner import EXIT_TRAP
-from orca.model.spec import WasmWorld
+from orca.model.spec.service import WasmWorld
 
 
 class HttpHandler:

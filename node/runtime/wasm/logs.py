@@ -19,7 +19,7 @@ import trio
 from node.runtime.interface import LogLine, LogStream
 from node.runtime.log_files import Lines
 from orca.errors import UNREADABLE
-from orca.model.spec import LogSpec
+from orca.model.spec.service import LogSpec
 from orca.model.units import WallMs
 
 LINE_BYTES_MAX: Final = 16 * 1024

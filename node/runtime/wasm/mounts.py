@@ -14,9 +14,9 @@ from typing import Final
 from node.runtime.interface import Workload
 from node.runtime.wasm.guest_setup import Mount
 from orca.errors import RuntimeFailedError
+from orca.host.safe_paths import Directory
 from orca.model.ids import split_service_id
-from orca.model.spec import MountKind, MountSpec
-from orca.safe_paths import Directory
+from orca.model.spec.service import MountKind, MountSpec
 
 VOLUME_NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,127}")
 

@@ -14,8 +14,8 @@ from node.runtime.bind_source_inspection import inspect_path
 from node.runtime.volume_place import VolumePlace
 from node.runtime.volume_tar_validation import CHUNK_BYTES, FILES, entries, spooled
 from node.runtime.wasm.mounts import VOLUME_NAME
-from orca import safe_paths
 from orca.errors import ConflictError, InvalidRequestError, NotFoundError, RuntimeFailedError
+from orca.host import safe_paths
 from orca.model.ids import ProjectName
 
 

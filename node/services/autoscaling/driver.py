@@ -9,20 +9,20 @@ import trio
 from consensus.scheduler.autoscaling import Scaler, scaling_command
 from consensus.state.cluster import ClusterState, Outcome
 from consensus.state.commands import Autoscale, Command
-from consensus.state.records import ServiceRecord
+from consensus.state.records.services import ServiceRecord
 from node.api.caller import Caller
 from node.api.query_param_types import SeriesOf, SeriesQuery
-from node.core.proposer import raise_if_rejected
+from node.core.state.proposer import raise_if_rejected
 from node.monitoring.timeseries.queries import SeriesQueries
 from node.services.autoscaling.load_metrics import CPU, IN_USE, REQUEST_RATE, loads_of
-from orca.clock_rng_ids import Clock
 from orca.errors import OrcaError
-from orca.model.allocation import AllocationStatus, DesiredStatus
-from orca.model.core_api_view import RolloutState
+from orca.model.access.roles_and_ca_states import ApiRole
 from orca.model.ids import AllocationId, NodeId, ServiceId
-from orca.model.roles_and_ca_states import ApiRole
-from orca.model.timeseries import SeriesReply
+from orca.model.monitoring.timeseries import SeriesReply
+from orca.model.replicas.allocation import AllocationStatus, DesiredStatus
+from orca.model.services.views import RolloutState
 from orca.model.units import format_duration
+from orca.timing.clock_rng_ids import Clock
 
 INTERVAL_S: Final = 15.0
 WINDOW_S: Final = 60

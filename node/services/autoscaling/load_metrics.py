@@ -6,9 +6,9 @@ from typing import Final
 
 from consensus.scheduler.autoscaling import Load
 from orca.model.ids import AllocationId
-from orca.model.scaling import ScaleSpec
-from orca.model.spec import ServiceSpec
-from orca.model.timeseries import SeriesView
+from orca.model.monitoring.timeseries import SeriesView
+from orca.model.spec.scaling import ScaleSpec
+from orca.model.spec.service import ServiceSpec
 
 CORE_MILLI: Final = 1000
 CPU: Final = "cpu_milli"

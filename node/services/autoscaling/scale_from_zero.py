@@ -8,9 +8,9 @@ import trio
 
 from consensus.state.commands import Autoscale
 from node.services.autoscaling.driver import RaftReplica
-from orca.clock_rng_ids import Clock
 from orca.errors import OrcaError
 from orca.model.ids import ServiceId
+from orca.timing.clock_rng_ids import Clock
 
 TRY_AGAIN_S: Final = 0.5
 TRIES: Final = 60

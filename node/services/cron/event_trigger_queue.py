@@ -8,13 +8,13 @@ import msgspec
 
 from consensus.scheduler.run_overlap import active_runs, is_finished
 from consensus.state.cluster import ClusterState, ServiceRecord
-from node.core.event_identity import fingerprint_of
+from node.core.monitoring.event_identity import fingerprint_of
 from node.monitoring.event_merge import SAME_MS
 from node.services.cron.schedule_policy import GRACE_MS, RUNS_KEPT, Decision, Statuses, blocking_run, request_of
-from orca.model.event import NodeEvent
+from orca.model.events import NodeEvent
 from orca.model.ids import ServiceId, split_service_id
-from orca.model.job_derivation import EVENT_VARIABLE, EVENTS_DROPPED_VARIABLE, SCHEDULED, job_of
-from orca.model.spec import OverlapPolicy, ServiceSpec
+from orca.model.spec.job_derivation import EVENT_VARIABLE, EVENTS_DROPPED_VARIABLE, SCHEDULED, job_of
+from orca.model.spec.service import OverlapPolicy, ServiceSpec
 from orca.model.units import WallMs, is_in_future
 from orca.specs.cron_schedule import event_of_run, event_run_name, is_event_run
 from orca.specs.event_trigger import kinds_of

@@ -8,16 +8,16 @@ import trio
 
 from consensus.driver import ReplicaDriver
 from consensus.state.cluster import ServiceRecord
-from consensus.state.update_queries import is_shut
-from node.core.wakeup import Wakeup
+from consensus.state.queries.updates.status import is_shut
+from node.core.tasks.wakeup import Wakeup
 from node.monitoring.event_feed import EventFeed
 from node.services.cron.event_trigger_queue import EventQueue, next_run
 from node.services.cron.run_proposals import RunProposer
 from node.services.cron.schedule_policy import Statuses, scheduled
 from node.store.event_log import EventLog
-from orca.clock_rng_ids import Clock
 from orca.errors import OrcaError
 from orca.model.ids import ServiceId
+from orca.timing.clock_rng_ids import Clock
 
 PAUSE_S: Final = 0.25
 START_INTERVAL_S: Final = 1.0

@@ -3,15 +3,15 @@
 from consensus.driver import ReplicaDriver
 from consensus.state.cluster import ServiceRecord
 from consensus.state.commands import PutServices, RemoveService, SpecEntry, StopService
-from node.core.proposer import raise_if_rejected
+from node.core.state.proposer import raise_if_rejected
 from node.services.cron.schedule_policy import Decision, request_of
 from node.store.event_log import EventLog
-from orca.clock_rng_ids import Clock
-from orca.model.event import EventKind, Severity
+from orca.model.events import EventKind, Severity
 from orca.model.ids import RequestId, ServiceId, display_name
-from orca.model.job_derivation import CRON_ACTOR, RUN_OVERDUE, RUN_TIMED_OUT
-from orca.model.spec import template_hash
+from orca.model.spec.job_derivation import CRON_ACTOR, RUN_OVERDUE, RUN_TIMED_OUT
+from orca.model.spec.service import template_hash
 from orca.model.units import format_duration
+from orca.timing.clock_rng_ids import Clock
 
 
 class RunProposer:

@@ -7,12 +7,12 @@ import msgspec
 
 from consensus.scheduler.run_overlap import active_runs, is_finished, may_interrupt
 from consensus.state.cluster import ClusterState, ServiceRecord
-from consensus.state.preview_queries import is_withheld
-from orca.model.allocation import Allocation, AllocationStatus, DesiredStatus
+from consensus.state.queries.previews.status import is_withheld
 from orca.model.ids import AllocationId, RequestId, ServiceId, ServiceName, service_id
-from orca.model.job_derivation import SCHEDULED, job_of
-from orca.model.preview import Allowance
-from orca.model.spec import MissedRun, OverlapPolicy, ServiceSpec
+from orca.model.previews import Allowance
+from orca.model.replicas.allocation import Allocation, AllocationStatus, DesiredStatus
+from orca.model.spec.job_derivation import SCHEDULED, job_of
+from orca.model.spec.service import MissedRun, OverlapPolicy, ServiceSpec
 from orca.model.units import WallMs, is_in_future
 from orca.specs.cron_schedule import event_of_run, instant_of, latest_until, next_after, run_name
 

@@ -9,15 +9,15 @@ import trio
 
 from consensus.driver import ReplicaDriver
 from consensus.scheduler.run_overlap import active_runs
-from consensus.state.update_queries import is_shut
-from node.core.wakeup import Wakeup
+from consensus.state.queries.updates.status import is_shut
+from node.core.tasks.wakeup import Wakeup
 from node.services.cron.run_proposals import RunProposer
 from node.services.cron.schedule_policy import Statuses, decide, orphans, scheduled, timed_out_runs, wakes_at_ms
 from node.store.event_log import EventLog
-from orca.clock_rng_ids import Clock
 from orca.errors import OrcaError
 from orca.model.ids import AllocationId
 from orca.model.units import WallMs
+from orca.timing.clock_rng_ids import Clock
 
 PAUSE_S: Final = 0.2
 RETRY_S: Final = 2.0

@@ -3,13 +3,13 @@
 from collections.abc import Iterator, Sequence
 
 from consensus.state.cluster import ClusterState, ServiceRecord
-from consensus.state.preview_queries import is_withheld
+from consensus.state.queries.previews.status import is_withheld
 from node.services.cron.schedule_policy import wakes_at_ms
-from orca.model.allocation import TERMINAL_PHASES
-from orca.model.conditions import service_condition
-from orca.model.core_api_view import ServiceView
-from orca.model.preview import Allowance
-from orca.model.project_view import RunView, ScheduleView
+from orca.model.previews import Allowance
+from orca.model.projects.views import RunView, ScheduleView
+from orca.model.replicas.allocation import TERMINAL_PHASES
+from orca.model.services.conditions import service_condition
+from orca.model.services.views import ServiceView
 from orca.model.units import WallMs
 
 

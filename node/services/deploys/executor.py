@@ -10,7 +10,7 @@ from consensus.state.commands.deploy_order import BeginDeploy
 from node.cluster.replication.blob_replication import BlobReplication
 from node.cluster.secrets.project_variables import VariableStore
 from node.cluster.secrets.spec_encryption import SpecEncryption
-from node.core.proposer import raise_if_rejected
+from node.core.state.proposer import raise_if_rejected
 from node.services.deploys.plan import DeployPlan
 from node.services.deploys.planner import DeployPlanner
 from node.services.deploys.report import PlanReporter
@@ -22,11 +22,11 @@ from node.services.updates.beginning import begin_command
 from node.services.updates.progress import queued_view
 from node.workloads.images.deploy_pinning import CLUSTER, Deployer
 from orca.errors import ConflictError
-from orca.model.core_api_view import ChangeReply, DeployRequest
-from orca.model.job_derivation import is_run
-from orca.model.plan_view import PlanReply
-from orca.model.roles_and_ca_states import Author
-from orca.model.spec import ServiceSpec
+from orca.model.access.roles_and_ca_states import Author
+from orca.model.deploys.plans import PlanReply
+from orca.model.deploys.requests import ChangeReply, DeployRequest
+from orca.model.spec.job_derivation import is_run
+from orca.model.spec.service import ServiceSpec
 from orca.model.updates.progress import RehearsalRequest
 
 

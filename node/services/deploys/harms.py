@@ -10,15 +10,15 @@ from typing import Final, NamedTuple
 from consensus.scheduler.placement.capacity import NodeTable
 from consensus.scheduler.placement.feasible import check_static_fit
 from consensus.state.cluster import ClusterState, ServiceRecord
-from consensus.state.served_specs import served_spec
-from consensus.state.volume_groups import owners
-from orca.model.domains import ANY_DOMAIN, covering, pattern_of
-from orca.model.harm import Harm, HarmKind
+from consensus.state.queries.services.served_specs import served_spec
+from consensus.state.queries.volumes.groups import owners
+from orca.model.deploys.harm import Harm, HarmKind
 from orca.model.ids import ProjectName, ServiceId, display_name
-from orca.model.job_derivation import is_run
-from orca.model.spec import ServiceSpec
-from orca.model.storage import volumes_of, written_volumes
+from orca.model.ingress.domains import ANY_DOMAIN, covering, pattern_of
+from orca.model.spec.job_derivation import is_run
+from orca.model.spec.service import ServiceSpec
 from orca.model.units import format_duration
+from orca.model.volumes.storage import volumes_of, written_volumes
 
 
 class _Change(NamedTuple):

@@ -5,17 +5,17 @@ from dataclasses import dataclass
 from consensus.state.cluster import ClusterState
 from consensus.state.commands.previews import PreviewEntry
 from node.app_data.volumes.bind_planner import StoragePlan
-from node.core.plan_digests import check_plan, plan_digest
-from node.core.service_lookup import service_marks
+from node.core.services.lookup import service_marks
+from node.core.state.plan_digests import check_plan, plan_digest
 from node.services.deploys.harms import find_harms
 from node.services.request_to_command import pruned_services
 from node.workloads.images.deploy_pinning import NeededLogins
 from orca.errors import ConsentRequiredError, OrcaError
-from orca.model.core_api_view import DeployRequest
-from orca.model.harm import Harm
+from orca.model.deploys.harm import Harm
+from orca.model.deploys.requests import DeployRequest
 from orca.model.ids import NodeId
-from orca.model.image_pin import UNBUILT, image_of, pin_of
-from orca.model.node import ClosedPort
+from orca.model.images.pins import UNBUILT, image_of, pin_of
+from orca.model.nodes.facts import ClosedPort
 
 
 @dataclass(frozen=True, kw_only=True)

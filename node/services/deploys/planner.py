@@ -10,15 +10,15 @@ from msgspec.structs import replace
 
 from consensus.driver import ReplicaDriver
 from consensus.state.cluster import ClusterState
-from consensus.state.handlers.deploy_order import order_conflict, subjects_of
+from consensus.state.handlers.deploys.order import order_conflict, subjects_of
 from node.app_data.restores.sources import SourceFinder
 from node.app_data.volumes.api_operations import StorageService
 from node.cluster.secrets import SecretControl
-from node.core.credential_masking import check_unmasked
-from node.core.egress import Egress
-from node.core.observed_state_watch import WatchedObservedTable
-from node.core.proposer import Proposer
-from node.core.state_freshness import StateReader
+from node.core.network.egress import Egress
+from node.core.secrets.credential_masking import check_unmasked
+from node.core.state.freshness import StateReader
+from node.core.state.observed_state_watch import WatchedObservedTable
+from node.core.state.proposer import Proposer
 from node.ingress.certificates.acme_api_operations import check_public
 from node.ingress.certificates.key_pair_validation import check_pairs
 from node.network.denied_destinations import check_destinations
@@ -39,10 +39,10 @@ from node.services.updates.beginning import check_rehearsal
 from node.workloads.images.deploy_pinning import Deployer
 from node.workloads.images.setup import ImageService
 from orca.errors import ConflictError
-from orca.model.core_api_view import DeployRequest
+from orca.model.deploys.requests import DeployRequest
 from orca.model.ids import NodeId, SecretId
-from orca.model.node import ClosedPort
-from orca.model.spec import ServiceSpec, blobs_of
+from orca.model.nodes.facts import ClosedPort
+from orca.model.spec.service import ServiceSpec, blobs_of
 
 CheckPorts = Callable[[Sequence[ServiceSpec]], Awaitable[dict[NodeId, list[ClosedPort]]]]
 """Raises an error for specs that would open a port. Returns the ports that each node's firewall would close."""

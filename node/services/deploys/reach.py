@@ -4,11 +4,11 @@ from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass
 
 from consensus.state.cluster import ClusterState
-from consensus.state.traffic_claims import NodeClaims, claim_conflict
+from consensus.state.queries.ingress.traffic_claims import NodeClaims, claim_conflict
 from node.services.host_access_policy import check_nothing_added
 from orca.errors import ForbiddenError
 from orca.model.ids import ProjectName
-from orca.model.spec import ServiceSpec
+from orca.model.spec.service import ServiceSpec
 
 
 @dataclass(frozen=True)

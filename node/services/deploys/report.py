@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from consensus.scheduler.forecast import Forecast, copy_inputs
 from consensus.state.commands import PutServices
-from consensus.state.host_ties import host_tie
+from consensus.state.queries.services.host_ties import host_tie
 from node.cluster.secrets.spec_encryption import SpecEncryption
 from node.services.credential_comparison import CredentialComparison, compare_credentials
 from node.services.deploys.plan import DeployPlan
@@ -19,11 +19,11 @@ from node.services.placement_preview import with_placements
 from node.services.request_to_command import plan_services, put_command
 from node.workloads.images.deploy_pinning import Deployer
 from orca.errors import NotAvailableError
-from orca.model.core_api_view import DeployRequest
+from orca.model.access.roles_and_ca_states import Author
+from orca.model.deploys.plans import FailoverPlan, PlanReply, ServicePlan
+from orca.model.deploys.requests import DeployRequest
 from orca.model.ids import RequestId, SecretId, StateRevision
-from orca.model.plan_view import FailoverPlan, PlanReply, ServicePlan
-from orca.model.roles_and_ca_states import Author
-from orca.model.spec import ServiceSpec
+from orca.model.spec.service import ServiceSpec
 
 
 @dataclass(frozen=True)

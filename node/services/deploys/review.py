@@ -7,20 +7,20 @@ from msgspec.structs import replace
 from consensus.scheduler.failover.port_gaps import gaps_on_nodes
 from consensus.scheduler.placement.architecture import unrunnable_update
 from consensus.state.cluster import ClusterState
-from consensus.state.domain_overlaps import overlap_warnings
+from consensus.state.queries.ingress.domain_overlaps import overlap_warnings
 from node.app_data.volumes.rename_warnings import rename_warnings
-from node.core.engine_limits import limit_warnings
+from node.core.host.engine_limits import limit_warnings
 from node.services.deploy_warnings import leftover_warnings, protection_warnings
 from node.services.request_to_command import quota_refused, review_writers
 from node.services.spec_adaptation import adaptation_notes
 from node.services.updates.beginning import automatic_update_conflict
 from node.services.updates.postgres_images import postgres_warnings
 from orca.errors import ConflictError, OrcaError, QuotaExceededError
-from orca.model.core_api_view import DeployRequest
+from orca.model.deploys.requests import DeployRequest
 from orca.model.ids import NodeId, ProjectName
-from orca.model.node import ClosedPort, NodeFacts
-from orca.model.published_ports import forwarded_ports
-from orca.model.spec import ServiceSpec
+from orca.model.ingress.published_ports import forwarded_ports
+from orca.model.nodes.facts import ClosedPort, NodeFacts
+from orca.model.spec.service import ServiceSpec
 
 
 def review_data(

@@ -10,9 +10,9 @@ from node.store.blobs import BlobStore
 from node.workloads.images.builder import ImageBuilder
 from node.workloads.images.setup import ImageService
 from orca.errors import NotAvailableError
-from orca.model.build import ContextClaim, ContextListing
-from orca.model.core_api_view import ImageBuild
 from orca.model.ids import BlobDigest
+from orca.model.images.build import ContextClaim, ContextListing
+from orca.model.images.build_request import ImageBuild
 
 
 @dataclass(frozen=True)

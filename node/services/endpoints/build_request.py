@@ -12,12 +12,12 @@ from node.api.query_param_types import BuildQuery
 from node.api.routing import BUILD_BYTES_MAX, JSON_BYTES_MAX, Call, NoBody, check_content_type, decode_json
 from node.workloads.images.build_permissions import check_confined_options, project_of_name
 from orca.errors import UNREADABLE, InvalidRequestError, PayloadTooLargeError
-from orca.model.build import BUILD_MEDIA, BUILD_PROJECT_HEADER, CLAIM_HEADER, BuildOptions
-from orca.model.core_api_view import ImageBuild
-from orca.model.deploy_ticket import TICKET_HEADER
+from orca.model.deploys.tickets import TICKET_HEADER
 from orca.model.ids import ProjectName
-from orca.model.registry_credentials import BUILD_LOGINS_HEADER, RegistryCredentials
-from orca.model.secrets import SECRET_NAME
+from orca.model.images.build import BUILD_MEDIA, BUILD_PROJECT_HEADER, CLAIM_HEADER, BuildOptions
+from orca.model.images.build_request import ImageBuild
+from orca.model.images.registry_credentials import BUILD_LOGINS_HEADER, RegistryCredentials
+from orca.model.secrets.references import SECRET_NAME
 
 BUILD_MEDIA_TYPES: Final = ("application/x-tar", BUILD_MEDIA)
 _ARGUMENT_NAME: Final = re.compile(r"\w[\w.-]*")

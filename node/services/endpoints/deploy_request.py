@@ -17,10 +17,10 @@ from node.api.permissions import DEPLOYER
 from node.api.query_param_types import SpecsQuery
 from node.api.routing import JSON, JSON_BYTES_MAX, Call, NoBody, check_content_type, decode_json
 from orca.errors import UNREADABLE, InvalidRequestError
-from orca.model.core_api_view import DeployRequest
+from orca.model.deploys.requests import DeployRequest
 from orca.model.ids import BlobDigest, ProjectName, project_name_problem
 from orca.model.sources.variables import ProjectVariables, VariablesReply
-from orca.model.spec import ServiceSpec
+from orca.model.spec.service import ServiceSpec
 
 if TYPE_CHECKING:
     from orca.specs.reader_types import FileReading

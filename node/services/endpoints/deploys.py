@@ -52,14 +52,15 @@ from orca.errors import (
     UnsupportedMediaTypeError,
 )
 from orca.http import Response, StreamResponse
-from orca.model.build import ContextClaim, ContextListing
-from orca.model.core_api_view import ChangeReply, DeployRequest, ImageBuild
-from orca.model.deploy_ticket import TicketReply
+from orca.model.deploys.plans import PlanReply
+from orca.model.deploys.requests import ChangeReply, DeployRequest
+from orca.model.deploys.tickets import TicketReply
 from orca.model.ids import BlobDigest, NodeId, ProjectName, display_name
-from orca.model.plan_view import PlanReply
-from orca.model.restore import RestorePlan, RestoreRequest
+from orca.model.images.build import ContextClaim, ContextListing
+from orca.model.images.build_request import ImageBuild
+from orca.model.restores.views import RestorePlan, RestoreRequest
 from orca.model.sources.variables import ProjectVariables, SetVariablesRequest
-from orca.model.spec import blobs_of
+from orca.model.spec.service import blobs_of
 
 _DIGEST: Final = re.compile(r"sha256:[0-9a-f]{64}")
 _Errors = tuple[type[OrcaError], ...]

@@ -14,10 +14,10 @@ from node.api.routing import Call, NoBody, route
 from node.cluster.node_admin_and_placement import NodeAdmin
 from node.services.queries import ServiceQueries
 from orca.errors import AmbiguousNameError, NotAvailableError, NotFoundError
-from orca.model.node_loss_view import NodeLossReply
-from orca.model.placement_and_drain_view import DrainRequest
-from orca.model.project_view import ActionPlan
-from orca.move_warnings import move_warnings, stopped_write_warnings
+from orca.messages.move_warnings import move_warnings, stopped_write_warnings
+from orca.model.nodes.loss import NodeLossReply
+from orca.model.nodes.placement import DrainRequest
+from orca.model.projects.views import ActionPlan
 
 
 class DrainQuery(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):

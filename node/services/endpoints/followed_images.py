@@ -6,19 +6,19 @@ from functools import partial
 from typing import Any, Final
 
 from consensus.state.commands.following import SkipImages
-from consensus.state.following_queries import new_images
-from consensus.state.update_queries import running_update
+from consensus.state.queries.updates.following import new_images
+from consensus.state.queries.updates.status import running_update
 from node.api.permissions import DEPLOYER, VIEWER, Permission, Scope
 from node.api.query_param_types import ProjectQuery
 from node.api.routing import CHANGE_ERRORS, Call, NoBody, NoQuery, route
-from node.core.proposer import Proposer
-from node.core.state_freshness import StateReader
+from node.core.state.freshness import StateReader
+from node.core.state.proposer import Proposer
 from node.services.updates.following.driver import Follower
 from node.services.updates.following.views import image_views
 from node.services.updates.obstacles import passing_obstacle
 from node.services.updates.progress import queued_view
 from orca.errors import ConflictError, NotFoundError
-from orca.model.core_api_view import ChangeReply, ChangeRequest
+from orca.model.deploys.requests import ChangeReply, ChangeRequest
 from orca.model.ids import ProjectName
 from orca.model.updates.following import ApplyImagesRequest, UpdatesReply
 

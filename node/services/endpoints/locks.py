@@ -14,8 +14,8 @@ from orca.errors import (
     ConflictError,
     InvalidRequestError,
 )
+from orca.model.deploys.locks import LockRequest, LocksReply
 from orca.model.ids import ProjectName
-from orca.model.lock_view import LockRequest, LocksReply
 
 _PROJECT: Final = {"project": "Project whose deploys are locked"}
 _route: Final = partial(route, tag="deploys")

@@ -10,7 +10,7 @@ from node.api.caller import Caller
 from node.api.permissions import VIEWER, Permission, Scope
 from node.api.routing import Call, NoBody, route
 from orca.errors import AmbiguousNameError, NotAvailableError, NotFoundError
-from orca.model.node_loss_view import NodeLossReply
+from orca.model.nodes.loss import NodeLossReply
 
 
 class NodeLossQuery(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):

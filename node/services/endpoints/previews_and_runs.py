@@ -10,20 +10,20 @@ from msgspec.structs import replace
 
 from node.api.permissions import DEPLOYER, Permission, Scope
 from node.api.routing import CHANGE_ERRORS, BodyKind, Call, NoQuery, route
-from node.core.plan_digests import check_plan
-from node.core.proposer import Proposer
-from node.core.state_freshness import StateReader
+from node.core.state.freshness import StateReader
+from node.core.state.plan_digests import check_plan
+from node.core.state.proposer import Proposer
 from node.services.endpoints.deploys import DeployEndpoints
 from node.services.operations import ServiceOperations
 from node.services.previews.cloning import ProjectCloner
 from node.services.queries import ServiceQueries
 from orca.errors import ConflictError, InvalidSpecError, NotFoundError, QuotaExceededError
-from orca.model.core_api_view import ChangeReply, ChangeRequest, DeployRequest
+from orca.model.access.roles_and_ca_states import Author
+from orca.model.deploys.requests import ChangeReply, ChangeRequest, DeployRequest
 from orca.model.ids import ProjectName, ServiceName, display_name, service_id
-from orca.model.job_derivation import ONE_OFF, one_off_of
-from orca.model.project_view import ActionPlan, PreviewRequest
-from orca.model.roles_and_ca_states import Author
-from orca.model.run_names import runs_to_prune
+from orca.model.projects.views import ActionPlan, PreviewRequest
+from orca.model.services.run_names import runs_to_prune
+from orca.model.spec.job_derivation import ONE_OFF, one_off_of
 
 _route: Final = partial(
     route,

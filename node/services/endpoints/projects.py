@@ -7,14 +7,14 @@ from typing import Final
 from node.api.permissions import DEPLOYER, VIEWER, Permission, Scope
 from node.api.query_param_types import ReadQuery
 from node.api.routing import CHANGE_ERRORS, BodyKind, Call, NoBody, NoQuery, route
-from node.core.proposer import Log
+from node.core.state.proposer import Log
 from node.services.endpoints.services import ServiceEndpoints
 from node.services.operations import ServiceOperations
 from node.services.projects.views import project_reply, project_views
 from orca.errors import NotFoundError, QuotaExceededError
-from orca.model.core_api_view import ChangeReply
+from orca.model.deploys.requests import ChangeReply
 from orca.model.ids import ProjectName
-from orca.model.project_view import ActionPlan, ProjectReply, ProjectRollbackRequest, ProjectsReply
+from orca.model.projects.views import ActionPlan, ProjectReply, ProjectRollbackRequest, ProjectsReply
 
 _ROLLBACK_ERRORS: Final = (QuotaExceededError, *CHANGE_ERRORS)
 _route: Final = partial(route, tag="services", variables={"project": "Project name"})

@@ -14,7 +14,7 @@ from orca.errors import (
     InvalidRequestError,
 )
 from orca.model.ids import ProjectName
-from orca.model.quota_view import QuotaRequest, QuotasReply
+from orca.model.projects.quotas import QuotaRequest, QuotasReply
 
 _route: Final = partial(route, tag="deploys", variables={"project": "Project that the quota applies to"})
 

@@ -12,10 +12,10 @@ from node.api.query_param_types import ReadQuery
 from node.api.routing import CHANGE_ERRORS, BodyKind, Call, NoBody, NoQuery, route
 from node.services.restores.operations import RestoreOperations
 from orca.client.restores import PLAN_TIMEOUT_S, RestoreClient
-from orca.model.core_api_view import ChangeRequest
+from orca.messages.restores import restore_plan_text
+from orca.model.deploys.requests import ChangeRequest
 from orca.model.ids import NodeId, ProjectName
-from orca.model.restore import CancelRequest, RestorePlan, RestoreReply, RestoreRequest
-from orca.project_texts import restore_plan_text
+from orca.model.restores.views import CancelRequest, RestorePlan, RestoreReply, RestoreRequest
 
 _route: Final = partial(route, tag="backups", variables={"project": "the project's name"})
 

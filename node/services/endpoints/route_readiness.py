@@ -17,18 +17,19 @@ from node.api.permissions import VIEWER, Permission, Scope
 from node.api.query_param_types import READY_REPLICAS_MAX, ReadyQuery
 from node.api.routing import Call, NoBody, route
 from node.cluster.membership import Membership
-from node.core.observed_state_watch import WatchedObservedTable
-from node.core.state_freshness import StateReader
+from node.core.state.freshness import StateReader
+from node.core.state.observed_state_watch import WatchedObservedTable
 from node.services.queries import ServiceQueries
 from orca.errors import (
     NodeUnreachableError,
     NotFoundError,
     OrcaError,
 )
-from orca.model.allocation import DesiredStatus
-from orca.model.core_api_view import NodeSilence, ReadyReply
 from orca.model.ids import AllocationId, NodeId, ServiceId
-from orca.model.member_view import MemberState
+from orca.model.nodes.members import MemberState
+from orca.model.observation import NodeSilence
+from orca.model.replicas.allocation import DesiredStatus
+from orca.model.services.views import ReadyReply
 
 GRACE_S: Final = 1.0
 """Extra time for a node to respond that it does not know the replicas yet."""

@@ -14,7 +14,7 @@ from node.services.queries import ServiceQueries
 from orca.errors import NotAvailableError, NotFoundError
 from orca.http import StreamResponse
 from orca.model.ids import BlobDigest, ProjectName, ServiceName, service_id
-from orca.model.spec import blobs_of
+from orca.model.spec.service import blobs_of
 
 MEDIA: Final = "application/octet-stream"
 CHUNK_BYTES: Final = 256 * 1024

@@ -13,7 +13,7 @@ from node.api.permissions import DEPLOYER, VIEWER, Permission, Scope
 from node.api.query_param_types import AllocationsQuery, ProjectReadQuery, ReadQuery, RemoveQuery, ServicesQuery
 from node.api.routing import CHANGE_ERRORS, JSON, BodyKind, Call, NoBody, NoQuery, route
 from node.cluster.membership import Membership
-from node.core.open_alerts import AlertSource, with_alerts
+from node.core.alerts.open_alerts import AlertSource, with_alerts
 from node.services.endpoints.deploy_request import TOML
 from node.services.operations import ServiceOperations
 from node.services.queries import ServiceQueries
@@ -24,26 +24,21 @@ from orca.errors import (
     NotFoundError,
     QuotaExceededError,
 )
-from orca.model.conditions import service_condition, with_conditions
-from orca.model.core_api_view import (
-    AllocationsReply,
+from orca.model.deploys.removal import RemovalRequest
+from orca.model.deploys.requests import (
     ChangeReply,
     ChangeRequest,
     HistoryReply,
-    NodeView,
     RestartRequest,
     RollbackRequest,
     ScaleRequest,
-    ServiceReply,
-    ServicesReply,
-    ServiceView,
-    StatusReply,
 )
 from orca.model.ids import ProjectName, ServiceId, ServiceName, SpecRevision, service_id
-from orca.model.project_view import ActionPlan
-from orca.model.removal import RemovalRequest
-from orca.model.route_view import MaintenanceRequest
-from orca.model.service_export import ServiceExportReply
+from orca.model.ingress.routes import MaintenanceRequest
+from orca.model.projects.views import ActionPlan
+from orca.model.services.conditions import service_condition, with_conditions
+from orca.model.services.export import ServiceExportReply
+from orca.model.services.views import AllocationsReply, NodeView, ServiceReply, ServicesReply, ServiceView, StatusReply
 
 _NAMED: Final[Mapping[str, str]] = {"project": "Project name", "name": "Service name"}
 _SERVICE: Final = "/v1/services/{project}/{name}"

@@ -12,7 +12,7 @@ from node.app_data.volumes.api_operations import StorageService
 from node.cluster.endpoints.secrets import forward_to_member
 from node.cluster.secrets import SecretControl
 from node.cluster.secrets.project_variables import VariableStore
-from node.core.state_freshness import StateReader
+from node.core.state.freshness import StateReader
 from orca.errors import ConflictError, InvalidRequestError, PayloadTooLargeError
 from orca.model.ids import ProjectName
 from orca.model.sources.directories import DirectoriesReply, DirectoriesRequest

@@ -14,15 +14,15 @@ from node.api.query_param_types import WatchQuery
 from node.api.routing import Call, NoBody, route
 from node.api.streaming_responses import KEEP_ALIVE, SSE, sse_message, sse_response, wait_or_keep_alive
 from node.cluster.membership import Membership
-from node.core.observed_state_watch import WatchedObservedTable
-from node.core.open_alerts import AlertSource, with_alerts
+from node.core.alerts.open_alerts import AlertSource, with_alerts
+from node.core.state.observed_state_watch import WatchedObservedTable
 from node.services.queries import ServiceQueries
 from node.workloads.stale_status import seen_by, without_ages
 from orca.http import StreamResponse
-from orca.model.conditions import with_conditions
-from orca.model.core_api_view import ServicesReply, ServiceView
-from orca.model.failover_view import FailoverView
+from orca.model.failover.views import FailoverView
 from orca.model.ids import ServiceId
+from orca.model.services.conditions import with_conditions
+from orca.model.services.views import ServicesReply, ServiceView
 
 PAUSE_S: Final = 0.1
 """Faster changes are coalesced, to at most about ten updates a second."""

@@ -12,9 +12,9 @@ from node.api.query_param_types import ConsentQuery, EndQuery, ProjectQuery
 from node.api.routing import CHANGE_ERRORS, Call, NoBody, NoQuery, route
 from node.cluster.endpoints.secrets import forward_to_member
 from node.cluster.secrets import SecretControl
-from node.core.egress import ALLOW_HINT, Egress
-from node.core.proposer import Proposer
-from node.core.state_freshness import StateReader
+from node.core.network.egress import ALLOW_HINT, Egress
+from node.core.state.freshness import StateReader
+from node.core.state.proposer import Proposer
 from node.services.git.webhook_management import WebhookService
 from node.services.git.webhook_policy import Trigger
 from orca.errors import (
@@ -22,8 +22,8 @@ from orca.errors import (
     InvalidRequestError,
     NotFoundError,
 )
+from orca.model.deploys.webhooks import WebhookRequest, WebhooksReply, webhook_secret
 from orca.model.ids import RequestId, WebhookId
-from orca.model.webhook_view import WebhookRequest, WebhooksReply, webhook_secret
 
 _route: Final = partial(route, tag="deploys", variables={"webhook": "Webhook name"})
 

@@ -11,16 +11,16 @@ from typing import Final
 import msgspec
 import trio
 
-from consensus.state.records import WebhookRecord
+from consensus.state.records.access import WebhookRecord
 from node.api.caller import Caller
 from node.services.git.git_runner import PROGRAM
 from node.services.git.push_receiver import PUSH_S, REHEARSED_PUSH_S, PushReceiver
 from node.services.git.remote_access import is_http_url
 from node.services.git.remote_checkout import RemoteCheckout
-from orca.child_processes import run_program
-from orca.commit_outcome import OUTCOME_FILE, TRIED_FILES_VARIABLE, WEBHOOK_VARIABLE, CommitOutcome
 from orca.errors import ConsentRequiredError, DeployFailedError, ErrorBody, InvalidRequestError, NotDeliveredError
-from orca.model.roles_and_ca_states import ApiRole
+from orca.git.commit_outcome import OUTCOME_FILE, TRIED_FILES_VARIABLE, WEBHOOK_VARIABLE, CommitOutcome
+from orca.host.child_processes import run_program
+from orca.model.access.roles_and_ca_states import ApiRole
 from orca.model.units import format_duration
 
 CHECKOUT_S: Final = 1800.0

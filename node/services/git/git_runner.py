@@ -10,8 +10,8 @@ from typing import Final
 
 import trio
 
-from orca.child_processes import run_program
 from orca.errors import NotAvailableError
+from orca.host.child_processes import run_program
 
 PROGRAM: Final = "orca.cli.git_hook"
 _HOOKS: Final = {

@@ -17,7 +17,7 @@ import trio
 from node.services.git.remote_access import RemoteAccess
 from node.workloads.images.guarded_http import NETWORK_ERRORS, GuardedClient, describe_failure
 from orca.errors import NotDeliveredError, PeerProtocolError
-from orca.git_checkout import LfsObject
+from orca.git.git_checkout import LfsObject
 from orca.http import HttpStream
 
 BATCH_OBJECTS_MAX: Final = 100

@@ -14,14 +14,14 @@ import trio
 from node.api.caller import Caller
 from node.services.git.git_runner import Git
 from node.services.git.pkt_line import fatal_error_packet, with_unborn_branches
-from orca import safe_paths
-from orca.child_processes import helper_process, last_line, run_program
-from orca.clock_rng_ids import IdSource
 from orca.errors import ConflictError, InvalidRequestError, NotAvailableError
-from orca.model.deploy_ticket import TICKET_VARIABLE
+from orca.host import safe_paths
+from orca.host.child_processes import helper_process, last_line, run_program
+from orca.model.deploys.tickets import TICKET_VARIABLE
 from orca.model.ids import PROJECT_NAME, ProjectName
 from orca.model.units import format_duration
 from orca.model.updates.progress import REHEARSAL_MARK
+from orca.timing.clock_rng_ids import IdSource
 
 PUSHES_MAX: Final = 4
 PROJECT_PUSHES_MAX: Final = PUSHES_MAX - 1

@@ -6,8 +6,8 @@ from dataclasses import dataclass, field
 from typing import Final
 from urllib.parse import urljoin, urlsplit
 
-from node.core.egress import url_host
-from node.core.egress_connector import Guard
+from node.core.network.egress import url_host
+from node.core.network.egress_connector import Guard
 from orca.errors import InvalidRequestError
 
 _HTTP_URL: Final = re.compile(r"https?://[!-?A-~]{1,900}")

@@ -12,13 +12,12 @@ from typing import Final
 
 import trio
 
-from node.core.egress import ALLOW_HINT
-from node.core.egress_connector import DeniedError
+from node.core.network.egress import ALLOW_HINT
+from node.core.network.egress_connector import DeniedError
 from node.services.git.git_runner import Git
 from node.services.git.lfs_client import download_files
 from node.services.git.remote_access import RemoteAccess
 from node.services.git.socks_proxy import socks_proxy
-from orca.child_processes import last_line, run_program
 from orca.errors import (
     ForbiddenError,
     InvalidRequestError,
@@ -27,8 +26,9 @@ from orca.errors import (
     PayloadTooLargeError,
     UnauthorizedError,
 )
-from orca.git_checkout import BYTES_MAX, Checkout, LfsObject, describe_commit, run_git
-from orca.model.allowed_hosts import Address
+from orca.git.git_checkout import BYTES_MAX, Checkout, LfsObject, describe_commit, run_git
+from orca.host.child_processes import last_line, run_program
+from orca.model.network.allowed_hosts import Address
 from orca.model.units import format_duration
 
 FETCH_S: Final = 300.0

@@ -9,7 +9,7 @@ from typing import Final
 
 import trio
 
-from node.core.egress_connector import Guard, connect
+from node.core.network.egress_connector import Guard, connect
 from node.proxy.transport.mesh_tunnels import pass_bytes
 
 _CONNECT: Final = b"\x04\x01"

@@ -9,30 +9,30 @@ import trio
 from msgspec.structs import replace
 
 from consensus.state.commands import SettleWebhook
-from consensus.state.handlers.deploy_order import order_conflict, subjects_of
-from consensus.state.handlers.git_webhooks import WARNINGS_MAX
+from consensus.state.handlers.access.git_webhooks import WARNINGS_MAX
+from consensus.state.handlers.deploys.order import order_conflict, subjects_of
 from consensus.state.handlers.results_and_validation import TEXT_MAX
-from consensus.state.records import WebhookRecord
-from consensus.state.releases import services_of
-from node.core.egress import Egress
-from node.core.event_identity import Record
-from node.core.proposer import Proposer
+from consensus.state.queries.services.releases import services_of
+from consensus.state.records.access import WebhookRecord
+from node.core.monitoring.event_identity import Record
+from node.core.network.egress import Egress
+from node.core.state.proposer import Proposer
 from node.services.git.fetch_and_deploy import CommitOrder, deploy_commit
 from node.services.git.push_receiver import PushReceiver
 from node.services.git.remote_access import RemoteAccess
 from node.services.git.remote_checkout import RemoteCheckout
 from node.services.git.webhook_management import check_enabled
 from node.services.git.webhook_policy import Trigger, is_retried, needs_checkout, obstacle_of, tried_files
-from orca.commit_outcome import CommitOutcome, Obstacle
 from orca.errors import (
     ForbiddenError,
     InvalidRequestError,
     OrcaError,
     from_body,
 )
-from orca.model.event import EventKind, Severity
+from orca.git.commit_outcome import CommitOutcome, Obstacle
+from orca.model.access.roles_and_ca_states import Author
+from orca.model.events import EventKind, Severity
 from orca.model.ids import SecretId
-from orca.model.roles_and_ca_states import Author
 
 QUIET_PAUSES_S: Final = (5.0, 30.0)
 """A git host may send the webhook before the commit can be fetched, and a short outage needs no alert."""

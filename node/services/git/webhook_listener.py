@@ -10,16 +10,16 @@ from typing import Final
 import structlog
 import trio
 
-from consensus.state.records import WebhookRecord
-from node.core.wakeup import Wakeup
+from consensus.state.records.access import WebhookRecord
+from node.core.tasks.wakeup import Wakeup
 from node.services.git.webhook_deployer import WebhookDeployer
 from node.services.git.webhook_management import check_enabled, is_disabled
 from node.services.git.webhook_payloads import WebhookBody, changed_branch
 from node.services.git.webhook_policy import RETRIES, Trigger, has_news
 from orca.errors import MethodNotAllowedError, NotFoundError, UnauthorizedError
 from orca.http import Request, Response, serve_http
+from orca.model.deploys.webhooks import CALL_PATH
 from orca.model.ids import WebhookId
-from orca.model.webhook_view import CALL_PATH
 
 BODY_BYTES_MAX: Final = 32 * 2**20
 """GitHub sends at most 25 MB."""

@@ -7,17 +7,15 @@ from msgspec.structs import replace
 
 from consensus.state.commands import CreateWebhook, RemoveWebhook
 from consensus.state.commands.credentials import EnableWebhook
-from consensus.state.own_secrets import is_own_name, own_secret_message, stored_id
-from consensus.state.records import WebhookRecord
-from consensus.state.webhook_access import has_lost_access
-from node.core.proposer import Proposer
-from node.core.state_freshness import StateReader
+from consensus.state.queries.access.webhook_access import has_lost_access
+from consensus.state.queries.secrets.own_secrets import is_own_name, own_secret_message, stored_id
+from consensus.state.records.access import WebhookRecord
+from node.core.state.freshness import StateReader
+from node.core.state.proposer import Proposer
 from node.services.git.fetch_and_deploy import check_source
 from orca.errors import ConflictError, ForbiddenError, InvalidRequestError, NotFoundError
-from orca.model.ids import ProjectName, RequestId, SecretId, WebhookId
-from orca.model.roles_and_ca_states import Author
-from orca.model.secrets import find_secret
-from orca.model.webhook_view import (
+from orca.model.access.roles_and_ca_states import Author
+from orca.model.deploys.webhooks import (
     CALL_PATH,
     POLL_S_MAX,
     POLL_S_MIN,
@@ -28,6 +26,8 @@ from orca.model.webhook_view import (
     WebhookView,
     webhook_secret,
 )
+from orca.model.ids import ProjectName, RequestId, SecretId, WebhookId
+from orca.model.secrets.references import find_secret
 
 CanAccess = Callable[[ProjectName], bool]
 """Returns whether the caller may access a project."""

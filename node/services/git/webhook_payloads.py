@@ -10,8 +10,8 @@ from urllib.parse import parse_qs
 import msgspec
 
 from orca.errors import UNREADABLE
+from orca.model.deploys.webhooks import SIGNING_TOKEN_PREFIX
 from orca.model.units import WallMs
-from orca.model.webhook_view import SIGNING_TOKEN_PREFIX
 
 KEPT_BYTES_MAX: Final = 64 * 1024
 """Requests are unauthenticated until read, so one may use no more memory than its connection already does."""

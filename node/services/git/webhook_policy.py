@@ -10,9 +10,7 @@ A failure that has changed nothing, and that another attempt may not meet, does 
 import enum
 from typing import Final
 
-from consensus.state.records import WebhookRecord
-from orca.backoff import Backoff
-from orca.commit_outcome import Obstacle
+from consensus.state.records.access import WebhookRecord
 from orca.errors import (
     ConflictError,
     ConsentRequiredError,
@@ -24,6 +22,8 @@ from orca.errors import (
     RuntimeUnavailableError,
     UnauthorizedError,
 )
+from orca.git.commit_outcome import Obstacle
+from orca.timing.backoff import Backoff
 
 RETRIES: Final = Backoff(first_s=5.0, max_s=900.0)
 _OBSTACLES: Final = (

@@ -11,29 +11,25 @@ from consensus.scheduler.data_controllers import replication_advice
 from consensus.scheduler.failover.obstacles import failover_advice
 from consensus.scheduler.failover.service_gaps import service_gaps
 from consensus.scheduler.failover.stray_data_gaps import stray_data_gaps
-from consensus.state.backup_queries import is_in_repository, volume_backups
-from consensus.state.failover_records import FailoverGroup
-from consensus.state.replicated_data.lookup import (
-    group_failing_over_from,
-    group_of_volumes,
-    replicated_data,
-)
-from consensus.state.replicated_data.project_volumes import ProjectVolumes
-from consensus.state.transfer_queries import standbys_of
-from consensus.state.volume_queries import has_moved_away
+from consensus.state.queries.backups import is_in_repository, volume_backups
+from consensus.state.queries.replicated_data.lookup import group_failing_over_from, group_of_volumes, replicated_data
+from consensus.state.queries.replicated_data.project_volumes import ProjectVolumes
+from consensus.state.queries.volume_transfers import standbys_of
+from consensus.state.queries.volumes.locations import has_moved_away
+from consensus.state.records.failover import FailoverGroup
 from node.app_data.backups.coverage import coverage
 from node.services.node_loss.scenario import Scenario
 from node.services.node_loss.takeover import STANDBY_FIX
-from orca.model.event import Severity
-from orca.model.failover import DEFAULT_SNAPSHOT_EVERY_S
-from orca.model.failover_view import UNCONFIRMED_WRITES
+from orca.model.events import Severity
+from orca.model.failover.protection import GapKind
+from orca.model.failover.settings import DEFAULT_SNAPSHOT_EVERY_S
+from orca.model.failover.views import UNCONFIRMED_WRITES
 from orca.model.ids import NodeId, ProjectName
-from orca.model.node import NodeAvailability
-from orca.model.node_loss_view import LossImpact, LossTopic
-from orca.model.protection import GapKind
-from orca.model.spec import ServiceSpec
-from orca.model.storage import pinned_volumes, volume_label
+from orca.model.nodes.facts import NodeAvailability
+from orca.model.nodes.loss import LossImpact, LossTopic
+from orca.model.spec.service import ServiceSpec
 from orca.model.units import format_duration
+from orca.model.volumes.storage import pinned_volumes, volume_label
 
 _BACKUP_FIX: Final = "back up to a place outside the cluster: `orca backup repository URL`"
 

@@ -8,7 +8,7 @@ import trio
 from consensus.scheduler.forecast import copy_inputs
 from consensus.scheduler.observed_state import ObservedState
 from consensus.state.cluster import ClusterState
-from consensus.state.witnesses import machine_of
+from consensus.state.queries.witnesses import machine_of
 from gossip.swim.config import LAN, PROFILES
 from node.api.caller import Caller
 from node.cluster.node_admin_and_placement import find_node
@@ -19,10 +19,10 @@ from node.services.node_loss.scenario import ClusterFacts, cluster_digests
 from node.workloads.images.peer_rpc import FindImage, ImagePeers
 from orca.errors import NotAvailableError, OrcaError
 from orca.model.ids import BlobDigest, NodeId
-from orca.model.image_pin import image_of, pin_of
-from orca.model.node_loss_view import NodeLossReply
-from orca.model.quorum_view import QuorumReply, QuorumRole
-from orca.model.spec import ServiceSpec
+from orca.model.images.pins import image_of, pin_of
+from orca.model.nodes.loss import NodeLossReply
+from orca.model.nodes.quorum import QuorumReply, QuorumRole
+from orca.model.spec.service import ServiceSpec
 
 SEARCH_S: Final = 8.0
 """A copy that no node has confirmed by then does not count."""

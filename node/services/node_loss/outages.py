@@ -9,22 +9,22 @@ from msgspec.structs import replace
 from consensus.scheduler.data_controller import WriteOutage
 from consensus.scheduler.placement.feasible import misplacement
 from consensus.state.cluster import ClusterState, ServiceRecord
-from consensus.state.host_ties import home_of, host_tie
-from consensus.state.replicated_data.lookup import group_of_service, replicated_data
-from consensus.state.volume_queries import data_nodes
+from consensus.state.queries.replicated_data.lookup import group_of_service, replicated_data
+from consensus.state.queries.services.host_ties import home_of, host_tie
+from consensus.state.queries.volumes.locations import data_nodes
 from consensus.verdict.dependencies import Dependencies
 from node.services.node_loss.data_loss import fallback_fix, protection_fix
 from node.services.node_loss.recovery_time import detection_s, replacement_s, start_s
 from node.services.node_loss.scenario import Replicas, Scenario
 from node.services.node_loss.takeover import pool_outage
-from orca.model.event import Severity
+from orca.model.events import Severity
 from orca.model.ids import NodeId, ServiceId, display_name, service_id
-from orca.model.image_pin import image_of, pin_of
-from orca.model.node_loss_view import LossImpact, LossTopic
-from orca.model.published_ports import is_on_every_node
-from orca.model.spec import ServiceSpec
-from orca.model.storage import Volume, local_volumes, needs_exclusive_data
+from orca.model.images.pins import image_of, pin_of
+from orca.model.ingress.published_ports import is_on_every_node
+from orca.model.nodes.loss import LossImpact, LossTopic
+from orca.model.spec.service import ServiceSpec
 from orca.model.units import format_duration
+from orca.model.volumes.storage import Volume, local_volumes, needs_exclusive_data
 
 _REDEPLOY: Final = "deploy it again while another node is up and has disk space, which makes a second copy"
 Dependents = Mapping[ServiceId, list[ServiceSpec]]

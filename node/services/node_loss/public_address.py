@@ -3,11 +3,11 @@
 import math
 from collections.abc import Iterator
 
-from consensus.state.witnesses import witnesses
-from node.core.public_address.forecast import AddressKind, forecast_address
+from consensus.state.queries.witnesses import witnesses
+from node.core.ingress.public_address.forecast import AddressKind, forecast_address
 from node.services.node_loss.scenario import Scenario
-from orca.model.event import Severity
-from orca.model.node_loss_view import LossImpact, LossTopic
+from orca.model.events import Severity
+from orca.model.nodes.loss import LossImpact, LossTopic
 from orca.model.units import format_duration
 
 

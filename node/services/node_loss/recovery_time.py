@@ -6,7 +6,7 @@ from typing import Final
 from consensus.state.handlers.leases import DRIFT
 from gossip.swim.suspicion import suspicion_min_s
 from node.services.node_loss.scenario import ClusterFacts, Scenario
-from orca.model.spec import ServiceSpec, plain_probes
+from orca.model.spec.service import ServiceSpec, plain_probes
 
 PROBES_TO_SUSPECT: Final = 3
 """Probe intervals until a member has chosen the dead node, has given up on it, and others have confirmed that."""

@@ -4,15 +4,15 @@ from collections.abc import Collection, Iterable, Iterator, Sequence, Set
 from typing import Final
 
 from consensus.scheduler.failover.obstacles import node_names
-from consensus.state.witnesses import same_host
+from consensus.state.queries.witnesses import same_host
 from consensus.verdict.loss import Loss, possible_winners
 from node.services.node_loss.data_loss import data_impacts
 from node.services.node_loss.outages import Dependents, find_dependents, service_impacts, stopped_writes
 from node.services.node_loss.public_address import address_impacts
 from node.services.node_loss.scenario import ClusterFacts, Scenario
-from orca.model.event import Severity
+from orca.model.events import Severity
 from orca.model.ids import NodeId
-from orca.model.node_loss_view import LossImpact, LossTopic, NodeLoss
+from orca.model.nodes.loss import LossImpact, LossTopic, NodeLoss
 from orca.model.units import format_duration
 
 _SEVERITIES: Final = (Severity.ERROR, Severity.WARNING, Severity.INFO)

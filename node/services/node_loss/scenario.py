@@ -10,10 +10,10 @@ from consensus.scheduler.observed_state import ObservedState
 from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.verdict.loss import Loss
 from gossip.swim.config import SwimConfig
-from orca.model.allocation import TERMINAL_PHASES, Allocation, DesiredStatus
 from orca.model.ids import NodeId
-from orca.model.image_pin import pin_of
-from orca.model.spec import ServiceSpec, blobs_of
+from orca.model.images.pins import pin_of
+from orca.model.replicas.allocation import TERMINAL_PHASES, Allocation, DesiredStatus
+from orca.model.spec.service import ServiceSpec, blobs_of
 from orca.model.units import WallMs
 
 

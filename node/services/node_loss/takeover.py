@@ -7,11 +7,11 @@ from consensus.scheduler.data_controller import WriteOutage
 from consensus.scheduler.failover.members import URGENT_REBUILD_MS
 from consensus.scheduler.failover.obstacles import node_names
 from consensus.scheduler.failover.owner_health import TAKEOVER_AFTER_MS
-from consensus.state.failover_records import FailoverGroup
-from consensus.state.witnesses import relies_on_witness
+from consensus.state.queries.witnesses import relies_on_witness
+from consensus.state.records.failover import FailoverGroup
 from node.services.node_loss.recovery_time import detection_s, start_s
 from node.services.node_loss.scenario import Scenario
-from orca.model.spec import ServiceSpec
+from orca.model.spec.service import ServiceSpec
 
 ELECTION_S: Final = 2.5
 """For the standbys to report their newest snapshots, and for the winner to mount its data."""

@@ -7,25 +7,25 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
-from consensus.state.preview_queries import has_failed, is_in_use
-from consensus.state.releases import services_of
-from consensus.state.secret_pins import secret_names
+from consensus.state.queries.previews.status import has_failed, is_in_use
+from consensus.state.queries.secrets.pins import secret_names
+from consensus.state.queries.services.releases import services_of
 from node.cluster.secrets.spec_credentials import SpecCredentials
-from node.core.plan_digests import plan_digest
-from node.core.proposer import Proposer
+from node.core.state.plan_digests import plan_digest
+from node.core.state.proposer import Proposer
 from node.services.previews.domains_in_env import renamed_variables
 from node.services.previews.preparation import prepare_deploy
-from orca.backup_times import format_time
 from orca.errors import ConflictError, NotAvailableError, NotFoundError
-from orca.model.core_api_view import DeployRequest
+from orca.messages.previews import withheld_text
+from orca.messages.times import format_time
+from orca.model.deploys.requests import DeployRequest
 from orca.model.ids import DEFAULT_PROJECT, ProjectName, SecretId
-from orca.model.preview import Allowance, CopyRequest
-from orca.model.project_view import PreviewRequest
-from orca.model.secrets import secret_id
-from orca.model.spec import ServiceSpec
+from orca.model.previews import Allowance, CopyRequest
+from orca.model.projects.views import PreviewRequest
+from orca.model.secrets.references import secret_id
+from orca.model.spec.service import ServiceSpec
 from orca.model.units import format_duration
 from orca.model.wording import PlanText
-from orca.project_texts import withheld_text
 
 
 class Clone(NamedTuple):

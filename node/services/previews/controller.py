@@ -7,17 +7,17 @@ import structlog
 import trio
 
 from consensus.scheduler.context import SchedulingContext
-from consensus.state.backup_queries import running_restore
 from consensus.state.commands.previews import ExpirePreview
 from consensus.state.commands.restores import ReportRestore
 from consensus.state.handlers.previews import has_replicas
-from node.core.node_clock import earliest_time
-from node.core.proposer import Proposer
-from node.core.wakeup import Wakeup
+from consensus.state.queries.backups import running_restore
+from node.core.clock.node_clock import earliest_time
+from node.core.state.proposer import Proposer
+from node.core.tasks.wakeup import Wakeup
 from node.services.previews.status import pool_obstacle
-from orca.clock_rng_ids import IdSource
 from orca.errors import OrcaError
 from orca.model.ids import ProjectName
+from orca.timing.clock_rng_ids import IdSource
 
 CHECK_S: Final = 1.0
 RETRY_S: Final = 30.0

@@ -5,22 +5,22 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from consensus.state.backup_queries import running_restore
 from consensus.state.cluster import ClusterState
 from consensus.state.commands.previews import PreviewEntry
-from consensus.state.preview_queries import has_failed, preview_after
-from consensus.state.preview_specs import confined
-from consensus.state.volume_queries import slots_of
+from consensus.state.queries.backups import running_restore
+from consensus.state.queries.previews.specs import confined
+from consensus.state.queries.previews.status import has_failed, preview_after
+from consensus.state.queries.volumes.locations import slots_of
 from node.app_data.backups.repository.stored_volumes import WantedVolume
 from node.app_data.restores.sources import SNAPSHOTS, FoundSources, SourceFinder, volumes_to_restore
 from node.services.previews.preparation import PreparedDeploy, check_budget
-from orca.backup_times import format_time
 from orca.errors import ConflictError, InvalidRequestError, NotFoundError
-from orca.model.failover_view import HISTORY_SETTING
+from orca.messages.times import format_time
+from orca.model.failover.views import HISTORY_SETTING
 from orca.model.ids import ProjectName
-from orca.model.restore import RestorePlan, RestoreRequest, SourceKind
-from orca.model.spec import ServiceSpec
-from orca.model.storage import pinned_volumes
+from orca.model.restores.views import RestorePlan, RestoreRequest, SourceKind
+from orca.model.spec.service import ServiceSpec
+from orca.model.volumes.storage import pinned_volumes
 
 CLOCK_SKEW_MS: Final = 60_000
 RemotePlan = Callable[[ProjectName, RestoreRequest], Awaitable[RestorePlan]]

@@ -7,9 +7,9 @@ production. Someone who starts a preview without the files cannot edit those var
 import re
 from collections.abc import Collection
 
-from consensus.state.preview_specs import own_domain
+from consensus.state.queries.previews.specs import own_domain
 from orca.model.ids import ProjectName
-from orca.model.spec import ServiceSpec
+from orca.model.spec.service import ServiceSpec
 
 _HOST_NAME = re.compile(r"(?<![\w.@-])(?:[\w-]+\.)+[A-Za-z][\w-]*(?![\w.@-])")
 """A whole name. It is not a subdomain's end, an IP address or a part of a mail address."""

@@ -7,22 +7,22 @@ from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
 from consensus.state.commands.previews import PreviewEntry
-from consensus.state.preview_queries import deploy_obstacle, has_failed, preview_after, preview_conflict
-from consensus.state.preview_records import PreviewRecord
-from consensus.state.preview_specs import confined
-from consensus.state.records import ServiceRecord
-from consensus.state.releases import services_of
-from consensus.state.volume_groups import is_inside
+from consensus.state.queries.previews.specs import confined
+from consensus.state.queries.previews.status import deploy_obstacle, has_failed, preview_after, preview_conflict
+from consensus.state.queries.services.releases import services_of
+from consensus.state.queries.volumes.groups import is_inside
+from consensus.state.records.previews import PreviewRecord
+from consensus.state.records.services import ServiceRecord
 from orca.errors import ConflictError, InvalidRequestError, NotFoundError
-from orca.model.connectivity import definition_of, network_of, options_of
-from orca.model.core_api_view import DeployRequest
-from orca.model.failover_view import HISTORY_SETTING
+from orca.model.deploys.requests import DeployRequest
+from orca.model.failover.views import HISTORY_SETTING
 from orca.model.ids import ProjectName, display_name, service_id
-from orca.model.job_derivation import is_run
-from orca.model.preview import Allowance, CopyRequest
-from orca.model.spec import ContainerImage, MountKind, ServiceSpec, WasmModule
-from orca.model.storage import Volume, is_socket_directory, volumes_of
+from orca.model.previews import Allowance, CopyRequest
+from orca.model.spec.connectivity import definition_of, network_of, options_of
+from orca.model.spec.job_derivation import is_run
+from orca.model.spec.service import ContainerImage, MountKind, ServiceSpec, WasmModule
 from orca.model.units import WallMs
+from orca.model.volumes.storage import Volume, is_socket_directory, volumes_of
 
 
 class PreparedDeploy(NamedTuple):

@@ -6,12 +6,12 @@ from consensus.scheduler.context import SchedulingContext
 from consensus.scheduler.failover.members import ownership_obstacle
 from consensus.scheduler.failover.status import failover_view
 from consensus.scheduler.failover.volumes import failover_projects
-from consensus.state.backup_queries import running_restore
 from consensus.state.cluster import ClusterState
-from consensus.state.preview_queries import has_failed
-from consensus.state.releases import services_of
+from consensus.state.queries.backups import running_restore
+from consensus.state.queries.previews.status import has_failed
+from consensus.state.queries.services.releases import services_of
 from orca.model.ids import ProjectName
-from orca.model.preview import CopyView
+from orca.model.previews import CopyView
 
 
 def preview_views(state: ClusterState, projects: Iterable[ProjectName]) -> tuple[CopyView, ...]:

@@ -4,18 +4,18 @@ from collections.abc import Iterator
 
 from consensus.state.cluster import ClusterState
 from consensus.state.commands.services_and_plans import RollbackProject, RollbackService
-from consensus.state.records import RevisionRecord
-from consensus.state.releases import restored_revisions, services_of
-from node.core.plan_digests import plan_digest
+from consensus.state.queries.services.releases import restored_revisions, services_of
+from consensus.state.records.services import RevisionRecord
+from node.core.state.plan_digests import plan_digest
 from node.services.deploy_warnings import left_behind_warnings
 from node.services.request_to_command import outdated_secret_warnings, rollback_warnings
 from node.services.restores.undone_warnings import undone_by_rollback
 from node.services.spec_diff import field_changes, secret_changes
 from node.services.trial_run import state_after
 from node.services.views import workload_name
-from orca.backup_times import format_time
+from orca.messages.times import format_time
 from orca.model.ids import display_name
-from orca.model.project_view import ActionPlan
+from orca.model.projects.views import ActionPlan
 from orca.model.wording import PlanText
 
 

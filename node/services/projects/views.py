@@ -4,24 +4,25 @@ from collections import defaultdict
 from collections.abc import Callable, Iterator
 
 from consensus.state.cluster import ClusterState
-from consensus.state.former_services import former_revisions
-from consensus.state.preview_names import SEPARATOR, preview_name_problem
-from consensus.state.preview_queries import has_failed, is_in_use
-from consensus.state.records import RevisionRecord
-from consensus.state.releases import release_number, services_of
+from consensus.state.queries.access.preview_names import SEPARATOR, preview_name_problem
+from consensus.state.queries.previews.status import has_failed, is_in_use
+from consensus.state.queries.restores.former_services import former_revisions
+from consensus.state.queries.services.releases import release_number, services_of
+from consensus.state.records.services import RevisionRecord
 from node.services.cron.views import schedule_views
 from node.services.previews.status import preview_views
 from node.services.views import workload_name
-from orca.backup_times import format_time
 from orca.errors import NotFoundError
-from orca.model.conditions import count_services, project_condition
-from orca.model.core_api_view import RolloutState, ServicesReply, ServiceView
-from orca.model.failover_view import FailoverView
+from orca.messages.failover import lag_text
+from orca.messages.previews import preview_text
+from orca.messages.takeover_window import describe_window
+from orca.messages.times import format_time
+from orca.model.failover.views import FailoverView
 from orca.model.ids import DEFAULT_PROJECT, ProjectName, ServiceId
-from orca.model.project_view import DataHolderView, DeployView, ProjectReply, ProjectView
+from orca.model.projects.views import DataHolderView, DeployView, ProjectReply, ProjectView
+from orca.model.services.conditions import count_services, project_condition
+from orca.model.services.views import RolloutState, ServicesReply, ServiceView
 from orca.model.wording import Condition, Remark, Tone
-from orca.project_texts import lag_text, preview_text
-from orca.takeover_window import describe_window
 
 type CanAccess = Callable[[ProjectName], bool]
 

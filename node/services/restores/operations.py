@@ -8,14 +8,14 @@ from msgspec.structs import replace
 from consensus.driver import ReplicaDriver
 from consensus.state.cluster import ClusterState
 from consensus.state.commands.restores import CancelRestore, ForgetReplacedData, RestoreProject
-from consensus.state.former_services import former_revisions
-from consensus.state.records import RevisionRecord
-from consensus.state.releases import services_of
-from consensus.state.undone_releases import UndoneReleases
+from consensus.state.queries.restores.former_services import former_revisions
+from consensus.state.queries.restores.undone_releases import UndoneReleases
+from consensus.state.queries.services.releases import services_of
+from consensus.state.records.services import RevisionRecord
 from node.app_data.history.rpc import ListSnapshots
 from node.app_data.restores.sources import SNAPSHOTS, SourceFinder
-from node.core.plan_digests import check_plan
-from node.core.proposer import Proposer
+from node.core.state.plan_digests import check_plan
+from node.core.state.proposer import Proposer
 from node.services.restores.plan_review import replaced_by_hand
 from node.services.restores.planner import RestorePlanner
 from node.services.restores.prerequisites import Prerequisites
@@ -23,10 +23,10 @@ from node.services.restores.release_choice import Goals
 from node.services.restores.undone_warnings import risky_rollbacks
 from node.services.restores.views import restore_points, restore_reply
 from orca.errors import ConflictError, InvalidRequestError, NotFoundError
+from orca.model.access.roles_and_ca_states import Author
 from orca.model.ids import ProjectName, RequestId
-from orca.model.restore import CancelRequest, RestorePlan, RestoreReply, RestoreRequest
-from orca.model.roles_and_ca_states import Author
-from orca.model.spec import ServiceSpec
+from orca.model.restores.views import CancelRequest, RestorePlan, RestoreReply, RestoreRequest
+from orca.model.spec.service import ServiceSpec
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -4,15 +4,15 @@ from collections.abc import Iterator, Sequence
 
 from consensus.scheduler.failover.service_gaps import memory_fix
 from consensus.state.cluster import ClusterState
-from consensus.state.former_services import find_revision
-from consensus.state.records import RevisionRecord
-from consensus.state.secret_pins import pins_of, present_pins, replica_pins
+from consensus.state.queries.restores.former_services import find_revision
+from consensus.state.queries.secrets.pins import pins_of, present_pins, replica_pins
+from consensus.state.records.services import RevisionRecord
 from node.services.restores.release_choice import Goals
 from orca.model.ids import display_name
-from orca.model.image_pin import image_of, pin_of
-from orca.model.restore import ServiceReturn
-from orca.model.secrets import split_secret_id
-from orca.model.storage import written_volumes
+from orca.model.images.pins import image_of, pin_of
+from orca.model.restores.views import ServiceReturn
+from orca.model.secrets.references import split_secret_id
+from orca.model.volumes.storage import written_volumes
 
 
 def service_returns(state: ClusterState, goals: Goals, revisions: Sequence[RevisionRecord]) -> Iterator[ServiceReturn]:

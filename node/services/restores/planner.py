@@ -5,36 +5,35 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from consensus.state.backup_queries import running_restore
 from consensus.state.cluster import ClusterState
-from consensus.state.failover_records import FailoverGroup
-from consensus.state.former_services import find_revision
-from consensus.state.handlers.restore_goals import revisions_for_goals
-from consensus.state.handlers.restores import restore_conflict
+from consensus.state.handlers.restores.goals import revisions_for_goals
+from consensus.state.handlers.restores.phases import restore_conflict
 from consensus.state.handlers.results_and_validation import CommandRejected
-from consensus.state.records import RevisionRecord
-from consensus.state.releases import services_of
-from consensus.state.restore_records import ReplacedData
-from consensus.state.volume_groups import is_inside
-from consensus.state.volume_queries import slots_of
+from consensus.state.queries.backups import running_restore
+from consensus.state.queries.restores.former_services import find_revision
+from consensus.state.queries.services.releases import services_of
+from consensus.state.queries.volumes.groups import is_inside
+from consensus.state.queries.volumes.locations import slots_of
+from consensus.state.records.failover import FailoverGroup
+from consensus.state.records.restores import ReplacedData
+from consensus.state.records.services import RevisionRecord
 from node.app_data.backups.repository.stored_volumes import WantedVolume
 from node.app_data.history.rpc import FindSnapshot, FoundSnapshot
 from node.app_data.restores.backup_choice import sources_in_backup, time_of_backup
 from node.app_data.restores.sources import SNAPSHOTS, SourceFinder, volumes_to_restore, volumes_written_by
-from node.core.plan_digests import plan_digest
+from node.core.state.plan_digests import plan_digest
 from node.services.restores.plan_review import review_goals, service_returns
 from node.services.restores.release_choice import KEEP_RELEASE, TO_A_TIME, Goals, ReleaseHistory
 from node.services.restores.views import label_of, replaced_data
 from node.services.restores.volume_scope import data_to_undo, full_volume_id, scoped_request
-from orca.backup_times import format_time
 from orca.errors import ConflictError, InvalidRequestError, NotFoundError
-from orca.exact_time import exact_time
-from orca.model.failover_view import HISTORY_SETTING
+from orca.messages.times import exact_time, format_time
+from orca.model.failover.views import HISTORY_SETTING
 from orca.model.ids import ProjectName
-from orca.model.restore import RestorePlan, RestoreRequest, SourceKind, VolumeSource
-from orca.model.spec import ServiceSpec
-from orca.model.storage import pinned_volumes
+from orca.model.restores.views import RestorePlan, RestoreRequest, SourceKind, VolumeSource
+from orca.model.spec.service import ServiceSpec
 from orca.model.units import WallMs, format_duration
+from orca.model.volumes.storage import pinned_volumes
 
 CLOCK_SKEW_MS: Final = 5_000
 

@@ -8,8 +8,8 @@ import trio
 from node.services.restores.release_choice import KEEP_RELEASE
 from orca.errors import ConflictError, NotAvailableError
 from orca.model.ids import BlobDigest, display_name
-from orca.model.spec import MountKind, ServiceSpec, blobs_of
-from orca.model.storage import volumes_of
+from orca.model.spec.service import MountKind, ServiceSpec, blobs_of
+from orca.model.volumes.storage import volumes_of
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -6,12 +6,12 @@ from typing import Final
 from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
-from consensus.state.former_services import find_revision, former_revisions, former_services_of
-from consensus.state.records import RevisionRecord, ServiceRecord
-from consensus.state.releases import release_number, services_of
-from consensus.state.restore_records import FormerService, ReplacedData, ServiceGoal
-from consensus.state.secret_pins import pins_of, replica_pins
-from consensus.state.volume_writers import added_writers
+from consensus.state.queries.restores.former_services import find_revision, former_revisions, former_services_of
+from consensus.state.queries.secrets.pins import pins_of, replica_pins
+from consensus.state.queries.services.releases import release_number, services_of
+from consensus.state.queries.volumes.writers import added_writers
+from consensus.state.records.restores import FormerService, ReplacedData, ServiceGoal
+from consensus.state.records.services import RevisionRecord, ServiceRecord
 from orca.errors import ConflictError, NotFoundError
 from orca.model.ids import ProjectName, ServiceId, display_name
 from orca.model.units import WallMs

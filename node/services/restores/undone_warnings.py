@@ -3,15 +3,15 @@
 from collections.abc import Iterable, Sequence
 
 from consensus.state.cluster import ClusterState
-from consensus.state.records import RevisionRecord
-from consensus.state.releases import restored_revisions, services_of
-from consensus.state.undone_releases import UndoneReleases
+from consensus.state.queries.restores.undone_releases import UndoneReleases
+from consensus.state.queries.services.releases import restored_revisions, services_of
+from consensus.state.records.services import RevisionRecord
 from node.services.request_to_command import default_rollback_target, template_for
-from orca.backup_times import format_time
+from orca.messages.times import format_time
 from orca.model.ids import ProjectName, display_name
-from orca.model.job_derivation import is_run
-from orca.model.restore import RiskyRollback
-from orca.model.spec import ServiceSpec
+from orca.model.restores.views import RiskyRollback
+from orca.model.spec.job_derivation import is_run
+from orca.model.spec.service import ServiceSpec
 
 
 def undone_by_deploy(state: ClusterState, specs: Sequence[ServiceSpec]) -> tuple[str, ...]:

@@ -3,16 +3,16 @@
 from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
-from consensus.state.releases import next_release
-from consensus.state.restore_records import ReplacedData
+from consensus.state.queries.services.releases import next_release
+from consensus.state.records.restores import ReplacedData
 from node.app_data.pool.history_record import History
-from orca.backup_times import format_time
-from orca.model.failover import SnapshotId
+from orca.messages.restores import restore_point_note, restore_status_text
+from orca.messages.times import format_time
+from orca.model.failover.reports import SnapshotId
 from orca.model.ids import ProjectName
-from orca.model.restore import RestorePoint, RestoreReply, RestoreStatus, VolumeSource
-from orca.model.storage import volume_label
+from orca.model.restores.views import RestorePoint, RestoreReply, RestoreStatus, VolumeSource
 from orca.model.units import WallMs
-from orca.project_texts import restore_point_note, restore_status_text
+from orca.model.volumes.storage import volume_label
 
 
 def restore_reply(state: ClusterState, project: ProjectName, now_ms: WallMs) -> RestoreReply:

@@ -8,14 +8,14 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from consensus.state.backup_queries import running_restore
 from consensus.state.cluster import ClusterState
-from consensus.state.restore_records import ReplacedData
+from consensus.state.queries.backups import running_restore
+from consensus.state.records.restores import ReplacedData
 from node.app_data.restores.sources import volumes_to_restore
 from node.services.restores.release_choice import TO_A_TIME
 from orca.errors import ConflictError, InvalidRequestError, NotFoundError
 from orca.model.ids import ProjectName
-from orca.model.restore import RestoreRequest
+from orca.model.restores.views import RestoreRequest
 
 
 def full_volume_id(project: ProjectName, name: str) -> str:

@@ -16,5 +16,5 @@ takes one update at a time through these phases:
 A project without data skips steps 4 and 5, and has an ordinary rollout.
 
 `policy` decides on the next step from the state alone, and `driver` performs it. Every step can be repeated, so a new
-leader just goes on. The rules that keep acknowledged writes safe are in `consensus.state.handlers.updates`.
+leader just goes on. The rules that keep acknowledged writes safe are in `consensus.state.handlers.updates.phases`.
 """

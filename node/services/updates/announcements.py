@@ -4,15 +4,15 @@ from collections.abc import Iterator
 from functools import partial
 
 from consensus.state.cluster import ClusterState
-from consensus.state.following_queries import current_tag, followed_specs, new_images
-from consensus.state.update_records import UpdateRecord
-from node.core.announcement import Announcement
+from consensus.state.queries.updates.following import current_tag, followed_specs, new_images
+from consensus.state.records.updates import UpdateRecord
+from node.core.alerts.announcement import Announcement
 from node.services.updates.following.versions import is_downgrade
 from node.services.updates.following.views import version_change
 from node.services.updates.progress import severity_of, update_view
-from orca.model.event import Severity
+from orca.model.events import Severity
 from orca.model.ids import ProjectName, ServiceId
-from orca.model.image_pin import image_of, pin_of, short_digest
+from orca.model.images.pins import image_of, pin_of, short_digest
 from orca.model.updates.setting import UpdateMode
 
 

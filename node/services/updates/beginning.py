@@ -10,19 +10,19 @@ from consensus.state.commands import PutServices
 from consensus.state.commands.updates import BeginUpdate, ControlStage
 from consensus.state.handlers.results_and_validation import CommandRejected
 from consensus.state.handlers.services import pruned_by
-from consensus.state.handlers.updates import deploy_release
-from consensus.state.preview_names import SEPARATOR
-from consensus.state.records import ServiceRecord
-from consensus.state.releases import services_of
-from node.core.proposer import raise_if_rejected
+from consensus.state.handlers.updates.phases import deploy_release
+from consensus.state.queries.access.preview_names import SEPARATOR
+from consensus.state.queries.services.releases import services_of
+from consensus.state.records.services import ServiceRecord
+from node.core.state.proposer import raise_if_rejected
 from node.services.updates.obstacles import data_of, disturbance, lasting_obstacles, layout_obstacles
 from orca.errors import ConflictError, InvalidRequestError
-from orca.model.core_api_view import DeployRequest
+from orca.model.deploys.requests import DeployRequest
 from orca.model.ids import NodeId, ProjectName, ServiceId, StateRevision
-from orca.model.image_pin import pin_of, without_pin
-from orca.model.job_derivation import is_run
-from orca.model.node import NodeFacts
-from orca.model.spec import ServiceSpec
+from orca.model.images.pins import pin_of, without_pin
+from orca.model.nodes.facts import NodeFacts
+from orca.model.spec.job_derivation import is_run
+from orca.model.spec.service import ServiceSpec
 from orca.model.updates.progress import RehearsalRequest
 from orca.model.updates.setting import UpdateMode, UpdateSetting
 

@@ -11,8 +11,8 @@ from msgspec.structs import replace
 from consensus.driver import ReplicaDriver
 from consensus.scheduler.failover.obstacles import node_names
 from consensus.scheduler.reconciliation.allocation_health import is_ready
-from consensus.state.handlers.deploy_jobs import BEFORE, job_id
-from consensus.state.update_records import UpdateRecord
+from consensus.state.handlers.deploys.jobs import BEFORE, job_id
+from consensus.state.records.updates import UpdateRecord
 from node.mesh.rpc import Rpc
 from node.services.updates.comparison import pages_of
 from node.services.updates.policy import wanted_replicas
@@ -28,13 +28,13 @@ from node.workloads.inspection.messages import (
     WatchFiles,
 )
 from orca.errors import NotAvailableError, OrcaError
-from orca.model.allocation import Allocation
-from orca.model.core_api_view import RolloutState
 from orca.model.ids import AllocationId, NodeId, ProjectName, ServiceId, service_id
-from orca.model.spec import RuntimeKind, ServiceSpec
-from orca.model.storage import written_volumes
+from orca.model.replicas.allocation import Allocation
+from orca.model.services.views import RolloutState
+from orca.model.spec.service import RuntimeKind, ServiceSpec
 from orca.model.updates.findings import DatabaseFinding, Findings, PageFinding
 from orca.model.updates.progress import UpdatePhase
+from orca.model.volumes.storage import written_volumes
 
 LOG_TIMEOUT_S: Final = 3.0
 LOG_LINES: Final = 15

@@ -6,10 +6,10 @@ from msgspec.structs import replace
 
 from node.services.updates.postgres_images import COLLATION_ADVICE, DIRECTORY_ADVICE
 from node.workloads.inspection.messages import Page
-from orca.model.ingress import HttpsMode
+from orca.model.ingress.published_ports import relays_of
 from orca.model.postgres import describe_major_change
-from orca.model.published_ports import relays_of
-from orca.model.spec import RouteSpec, ServiceSpec
+from orca.model.spec.ingress import HttpsMode
+from orca.model.spec.service import RouteSpec, ServiceSpec
 from orca.model.updates.findings import DatabaseFinding, Findings, PageFinding
 
 

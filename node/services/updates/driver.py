@@ -13,11 +13,11 @@ from msgspec.structs import replace
 from consensus.driver import ReplicaDriver
 from consensus.state.cluster import ClusterState
 from consensus.state.commands.updates import ControlStage, ReportUpdate
-from consensus.state.releases import services_of
-from consensus.state.update_queries import running_updates
-from consensus.state.update_records import UpdateRecord
-from node.core.proposer import Proposer
-from node.core.wakeup import Wakeup
+from consensus.state.queries.services.releases import services_of
+from consensus.state.queries.updates.status import running_updates
+from consensus.state.records.updates import UpdateRecord
+from node.core.state.proposer import Proposer
+from node.core.tasks.wakeup import Wakeup
 from node.services.updates import comparison, policy
 from node.services.updates.beginning import state_after
 from node.services.updates.checks import Checks
@@ -27,9 +27,9 @@ from node.services.updates.policy import Action, Step
 from node.services.updates.postgres_images import failed_server_advice
 from node.services.updates.rehearsal import Rehearsal
 from orca.errors import OrcaError
-from orca.model.failover import WriteHold
+from orca.model.failover.settings import WriteHold
 from orca.model.ids import ProjectName, ServiceId, service_id
-from orca.model.spec import ServiceSpec
+from orca.model.spec.service import ServiceSpec
 from orca.model.updates.findings import Findings
 from orca.model.updates.progress import UpdatePhase
 

@@ -5,16 +5,16 @@ from collections.abc import Iterable
 from typing import Final
 
 from consensus.state.cluster import ClusterState
-from consensus.state.releases import services_of
-from consensus.state.update_records import UpdateRecord
+from consensus.state.queries.services.releases import services_of
+from consensus.state.records.updates import UpdateRecord
 from node.app_data.conditions import Condition, ConditionEvents, Key
 from node.cluster.setup import ClusterServices
-from node.core.event_identity import EventDraft
+from node.core.monitoring.event_identity import EventDraft
 from node.feature import NodeContext
 from node.services.updates.progress import severity_of, update_view
-from orca.model.core_api_view import RolloutState
-from orca.model.event import EventKind, NodeEvent, Severity
+from orca.model.events import EventKind, NodeEvent, Severity
 from orca.model.ids import ServiceId, split_service_id
+from orca.model.services.views import RolloutState
 from orca.model.units import WallMs
 from orca.model.updates.progress import UpdatePhase
 

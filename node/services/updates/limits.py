@@ -8,8 +8,8 @@ from collections.abc import Mapping
 from typing import Final
 
 from consensus.scheduler.context import SchedulingContext
-from consensus.state.releases import services_of
-from consensus.state.update_records import UpdateRecord
+from consensus.state.queries.services.releases import services_of
+from consensus.state.records.updates import UpdateRecord
 from orca.model.ids import AllocationId
 from orca.model.units import format_duration
 

@@ -13,7 +13,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from consensus.state.update_records import UpdateRecord
+from consensus.state.records.updates import UpdateRecord
 from node.services.updates.moved_rows import TableChange, unmoved
 from orca.model.updates.findings import (
     SQLITE_PREFIX,

@@ -8,23 +8,23 @@ from consensus.scheduler.context import SchedulingContext
 from consensus.scheduler.failover.obstacles import node_names
 from consensus.scheduler.failover.status import failover_view
 from consensus.scheduler.failover.volumes import failover_projects
-from consensus.state.backup_queries import running_restore
 from consensus.state.cluster import ClusterState
-from consensus.state.handlers.deploy_locks import lock_conflict
-from consensus.state.releases import services_of
-from consensus.state.update_queries import running_updates
-from consensus.state.volume_queries import slots_of
-from consensus.state.witnesses import witnesses
+from consensus.state.handlers.deploys.locks import lock_conflict
+from consensus.state.queries.backups import running_restore
+from consensus.state.queries.services.releases import services_of
+from consensus.state.queries.updates.status import running_updates
+from consensus.state.queries.volumes.locations import slots_of
+from consensus.state.queries.witnesses import witnesses
 from node.network.dns.names import search_domain
 from node.services.updates.ways_in import gate_obstacles
-from orca.model.connectivity import aliases_in, host_names, network_of, replica_names
-from orca.model.core_api_view import RolloutState
-from orca.model.failover_view import HISTORY_SETTING, FailoverState
+from orca.model.failover.views import HISTORY_SETTING, FailoverState
 from orca.model.ids import NodeId, ProjectName, display_name
-from orca.model.node import NodeFacts
-from orca.model.replication import replicates_itself
-from orca.model.spec import ServiceSpec
-from orca.model.storage import Volume, written_volumes
+from orca.model.nodes.facts import NodeFacts
+from orca.model.replicas.replication import replicates_itself
+from orca.model.services.views import RolloutState
+from orca.model.spec.connectivity import aliases_in, host_names, network_of, replica_names
+from orca.model.spec.service import ServiceSpec
+from orca.model.volumes.storage import Volume, written_volumes
 
 NAME_MAX: Final = 48
 """This leaves room for the suffix of the rehearsal's preview."""

@@ -9,18 +9,18 @@ from consensus.scheduler.reconciliation.allocation_health import is_ready, is_te
 from consensus.scheduler.reconciliation.dependencies import awaited_dependency
 from consensus.scheduler.reconciliation.rollout_progress import CRASH_LOOP_RESTARTS
 from consensus.state.commands.updates import ControlStage
-from consensus.state.preview_queries import has_failed
-from consensus.state.records import ServiceRecord
-from consensus.state.releases import next_release, services_of
-from consensus.state.update_queries import checkpoint_of
-from consensus.state.update_records import UpdateRecord
+from consensus.state.queries.previews.status import has_failed
+from consensus.state.queries.services.releases import next_release, services_of
+from consensus.state.queries.updates.status import checkpoint_of
+from consensus.state.records.services import ServiceRecord
+from consensus.state.records.updates import UpdateRecord
 from node.services.updates.obstacles import disturbance, lasting_obstacles
 from node.services.updates.postgres_images import postgres_refusals
 from orca.errors import InvalidRequestError, OrcaError, QuotaExceededError
-from orca.model.allocation import Allocation, DesiredStatus, Phase
-from orca.model.core_api_view import RolloutState
 from orca.model.ids import AllocationId, ProjectName, ServiceId, display_name
-from orca.model.job_derivation import is_run
+from orca.model.replicas.allocation import Allocation, DesiredStatus, Phase
+from orca.model.services.views import RolloutState
+from orca.model.spec.job_derivation import is_run
 from orca.model.units import format_duration, is_in_future
 from orca.model.updates.progress import UpdatePhase
 

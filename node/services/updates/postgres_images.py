@@ -8,14 +8,14 @@ from collections.abc import Iterable, Iterator
 from typing import Final
 
 from consensus.state.cluster import ClusterState
-from consensus.state.postgres_deploy_checks import major_in_tag
-from consensus.state.update_records import UpdateRecord
+from consensus.state.queries.replicated_data.postgres_deploy_checks import major_in_tag
+from consensus.state.records.updates import UpdateRecord
 from orca.model.ids import ServiceId, display_name, service_id, split_service_id
-from orca.model.image_pin import image_of, pin_of
+from orca.model.images.pins import image_of, pin_of
 from orca.model.postgres import describe_major_change
-from orca.model.spec import ServiceSpec
-from orca.model.storage import is_scratch_path
-from orca.model.volume_use import runs_postgres
+from orca.model.spec.service import ServiceSpec
+from orca.model.volumes.storage import is_scratch_path
+from orca.model.volumes.use import runs_postgres
 
 COLLATION_ADVICE: Final = (
     "Indexes on text could then miss rows. Use a tag that names the present system, such as `16-bookworm`; or stop the "

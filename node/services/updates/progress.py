@@ -5,9 +5,9 @@ from collections.abc import Callable
 from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
-from consensus.state.update_queries import running_updates
-from consensus.state.update_records import UpdateRecord
-from orca.model.event import Severity
+from consensus.state.queries.updates.status import running_updates
+from consensus.state.records.updates import UpdateRecord
+from orca.model.events import Severity
 from orca.model.ids import ProjectName
 from orca.model.updates.progress import UPDATE_STEPS, UpdatePhase, UpdateView
 

@@ -7,20 +7,20 @@ from typing import Final
 from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
-from consensus.state.releases import services_of
-from consensus.state.update_records import UpdateRecord
+from consensus.state.queries.services.releases import services_of
+from consensus.state.records.updates import UpdateRecord
 from node.cluster.secrets import Secrets
 from node.services.updates.obstacles import outside_databases
 from node.workloads.images.deploy_pinning import Deployer
 from orca.errors import InvalidRequestError
-from orca.model.core_api_view import ChangeReply
+from orca.model.access.roles_and_ca_states import Author
+from orca.model.deploys.requests import ChangeReply
 from orca.model.ids import BlobDigest, service_id
-from orca.model.image_pin import pin_of
-from orca.model.ingress import IngressSpec
-from orca.model.preview import Allowance, CopyRequest
-from orca.model.roles_and_ca_states import Author
-from orca.model.secrets import secret_id
-from orca.model.spec import ServiceSpec, blobs_of
+from orca.model.images.pins import pin_of
+from orca.model.previews import Allowance, CopyRequest
+from orca.model.secrets.references import secret_id
+from orca.model.spec.ingress import IngressSpec
+from orca.model.spec.service import ServiceSpec, blobs_of
 from orca.model.updates.progress import UpdatePhase
 
 LIFETIME_S: Final = 3 * 3600.0

@@ -5,13 +5,13 @@ from typing import Final
 
 from consensus.scheduler.failover.service_gaps import OPT_IN, relay_obstacle
 from consensus.state.cluster import ClusterState
-from consensus.state.host_ties import uses_engine_socket
-from orca.model.connectivity import definition_of, is_isolated, joined_namespaces, network_of
+from consensus.state.queries.services.host_ties import uses_engine_socket
 from orca.model.ids import NodeId, display_name
-from orca.model.node import NodeFacts
-from orca.model.published_ports import describe_ports, has_opted_out, loopback_hosts
-from orca.model.shared_networks import NetworkMembers, network_members, shared_networks
-from orca.model.spec import PortSpec, Protocol, ServiceSpec
+from orca.model.ingress.published_ports import describe_ports, has_opted_out, loopback_hosts
+from orca.model.network.shared_networks import NetworkMembers, network_members, shared_networks
+from orca.model.nodes.facts import NodeFacts
+from orca.model.spec.connectivity import definition_of, is_isolated, joined_namespaces, network_of
+from orca.model.spec.service import PortSpec, Protocol, ServiceSpec
 
 _USE_INGRESS: Final = "let clients use a route or a published port"
 _NO_WAY_IN: Final = f"Orca sees no way in for clients, so it cannot make them wait; {_USE_INGRESS}"

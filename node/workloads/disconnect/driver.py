@@ -6,10 +6,10 @@ from typing import Final, Protocol
 import trio
 
 from consensus.state.cluster import ClusterState
-from node.core.permit import Permit
+from node.core.services.permit import Permit
 from node.workloads.disconnect.policy import DisconnectPolicy
-from orca.model.allocation import Allocation
 from orca.model.ids import AllocationId, NodeId
+from orca.model.replicas.allocation import Allocation
 
 POLL_S: Final = 1.0
 """Check interval while this node has replicas with `stop_after`."""

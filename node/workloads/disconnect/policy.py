@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 
-from node.core.permit import Permit
+from node.core.services.permit import Permit
 from orca.model.ids import AllocationId
 from orca.model.units import format_duration
 

@@ -8,8 +8,8 @@ from node.api.routing import Call, NoBody, NoQuery, route
 from node.workloads.disk_survey import DiskSurvey
 from orca.client.volumes import DISK_TIMEOUT_S
 from orca.errors import NodeUnreachableError, NotFoundError
-from orca.model.disk_usage import DiskReply
 from orca.model.ids import NodeId
+from orca.model.nodes.disk_usage import DiskReply
 
 
 @dataclass(frozen=True)

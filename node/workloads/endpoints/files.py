@@ -18,7 +18,7 @@ from orca.client.volumes import TRANSFER_TIMEOUT_S
 from orca.errors import InvalidRequestError, NodeUnreachableError, NotAvailableError, UnsupportedMediaTypeError
 from orca.http import Response, StreamResponse
 from orca.model.ids import AllocationId, display_name
-from orca.model.replica_path import TAR, UNCONFIRMED_HEADER, ReplicaPath
+from orca.model.replicas.paths import TAR, UNCONFIRMED_HEADER, ReplicaPath
 
 UPLOAD_BYTES_MAX: Final = 2**40
 _ERRORS: Final = (*RUNTIME_ERRORS, NodeUnreachableError, NotAvailableError)

@@ -12,14 +12,14 @@ from node.api.permissions import DEPLOYER, VIEWER, Permission, Scope
 from node.api.query_param_types import LogsQuery, StatsQuery
 from node.api.routing import RUNTIME_ERRORS, Call, NoBody, route
 from node.api.streaming_responses import NDJSON, error_line, lines_response
-from node.core.state_freshness import StateReader
+from node.core.state.freshness import StateReader
 from node.workloads.cluster_logs_exec import ClusterReplicas
 from orca.errors import (
     OrcaError,
 )
 from orca.http import StreamResponse
-from orca.model.core_api_view import LogRecord, StatsReply
 from orca.model.ids import ServiceId
+from orca.model.monitoring.views import LogRecord, StatsReply
 
 BATCH_BYTES: Final = 32 * 1024
 

@@ -26,7 +26,7 @@ from orca.errors import (
     OrcaError,
 )
 from orca.http import Response, Upgrade
-from orca.model.failover import WriteHold
+from orca.model.failover.settings import WriteHold
 from orca.model.ids import AllocationId, NodeId, display_name
 
 CHUNK_BYTES = 64 * 1024

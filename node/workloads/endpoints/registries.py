@@ -12,16 +12,16 @@ from node.api.query_param_types import RegistryLogoutQuery
 from node.api.routing import CHANGE_ERRORS, WRITE_ERRORS, Call, NoBody, NoQuery, route
 from node.cluster.endpoints.secrets import forward_to_member
 from node.cluster.secrets import SecretControl
-from node.core.proposer import Proposer
-from node.core.state_freshness import StateReader
+from node.core.state.freshness import StateReader
+from node.core.state.proposer import Proposer
 from node.workloads.images.registry_logins import RegistryLogins
 from orca.errors import (
     ForbiddenError,
     InvalidRequestError,
 )
 from orca.model.ids import ProjectName
-from orca.model.image_reference import registry_name
-from orca.model.registry_view import RegistriesReply, RegistryLoginRequest
+from orca.model.images.references import registry_name
+from orca.model.images.registries import RegistriesReply, RegistryLoginRequest
 
 _route: Final = partial(route, tag="secrets", variables={"registry": "the registry, as `HOST` or `HOST:PORT`"})
 

@@ -7,7 +7,7 @@ the domains in their settings. So a check starts with `localhost`, and tries the
 from collections.abc import Iterable
 from typing import Final
 
-from orca.model.spec import ServiceSpec
+from orca.model.spec.service import ServiceSpec
 
 LOCALHOST: Final = "localhost"
 _DOMAINS_MAX: Final = 8

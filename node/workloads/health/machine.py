@@ -6,9 +6,9 @@ from typing import Final
 
 import msgspec
 
-from orca.backoff import Backoff
-from orca.model.spec import ProbeSpec, TcpCheck
+from orca.model.spec.service import ProbeSpec, TcpCheck
 from orca.model.units import Instant
+from orca.timing.backoff import Backoff
 
 FIRST_RETRY_S: Final = 0.05
 """Delay after the first failed quick probe; doubles up to the interval."""

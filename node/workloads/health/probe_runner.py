@@ -15,22 +15,22 @@ import msgspec
 import structlog
 import trio
 
-from node.core.redaction import Redact
-from node.core.replica_connection import connect_to_replica
-from node.core.wakeup import Wakeup
+from node.core.network.replica_connection import connect_to_replica
+from node.core.secrets.redaction import Redact
+from node.core.tasks.wakeup import Wakeup
 from node.runtime.interface import ExecRequest, ExecSession, Runtime
-from node.runtime.pause_gate import PauseGate
+from node.runtime.pause_lock import PauseGate
 from node.workloads.health.host_header import LOCALHOST, HostHeaders, may_reject_host
 from node.workloads.health.machine import EXPLAIN_AFTER_S, PORT_PROBE, HealthMonitor, HealthTransition, ProbeKind
 from node.workloads.health.probe_selection import ProbeSet
-from orca.clock_rng_ids import Clock
 from orca.errors import OrcaError, PeerProtocolError
 from orca.http import CutOffError, HttpConnection
-from orca.model.allocation import Endpoint
 from orca.model.ids import AllocationId
-from orca.model.listener import Listener, listeners_note
-from orca.model.spec import ExecCheck, HealthCheck, HttpCheck, ProbeSpec, Protocol, TcpCheck
+from orca.model.replicas.allocation import Endpoint
+from orca.model.replicas.listener import Listener, listeners_note
+from orca.model.spec.service import ExecCheck, HealthCheck, HttpCheck, ProbeSpec, Protocol, TcpCheck
 from orca.model.units import Instant
+from orca.timing.clock_rng_ids import Clock
 
 _log = structlog.get_logger("orca.health")
 

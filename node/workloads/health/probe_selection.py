@@ -6,17 +6,17 @@ import msgspec
 
 from consensus.scheduler.reconciliation.update_order import effective_order
 from consensus.state.cluster import ClusterState
-from consensus.state.records import ServiceRecord
-from consensus.state.releases import services_of
-from consensus.state.update_queries import is_timed_by_update, rehearsed_project, running_update
+from consensus.state.queries.services.releases import services_of
+from consensus.state.queries.updates.status import is_timed_by_update, rehearsed_project, running_update
+from consensus.state.records.services import ServiceRecord
 from node.workloads.health.host_header import domains_of
 from node.workloads.health.machine import PortGate, StartPeriod
-from orca.model.core_api_view import RolloutState
-from orca.model.healthcheck import DOCKER_DEFAULTS, Healthcheck
-from orca.model.rollout_settings import UpdateOrder
-from orca.model.spec import ExecCheck, HttpCheck, ProbeSpec, Protocol, RuntimeKind, ServiceSpec, TcpCheck
-from orca.model.storage import written_volumes
+from orca.model.services.views import RolloutState
+from orca.model.spec.healthcheck import DOCKER_DEFAULTS, Healthcheck
+from orca.model.spec.rollout import UpdateOrder
+from orca.model.spec.service import ExecCheck, HttpCheck, ProbeSpec, Protocol, RuntimeKind, ServiceSpec, TcpCheck
 from orca.model.updates.setting import DOWNTIME_S_MAX
+from orca.model.volumes.storage import written_volumes
 
 _INTERVAL_S_MIN: Final = 0.1
 SIGN_WAIT_S: Final = 30.0

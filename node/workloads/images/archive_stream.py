@@ -6,8 +6,8 @@ from typing import Final
 from node.mesh.chunk_stream import ChunkStream
 from node.mesh.length_prefixed_stream import FrameStream
 from node.runtime.interface import Progress
-from orca.model.allocation import PrepareProgress
 from orca.model.ids import NodeId
+from orca.model.replicas.allocation import PrepareProgress
 
 CHUNK_TIMEOUT_S: Final = 150.0
 """The engine may produce no output for two minutes."""

@@ -3,7 +3,7 @@
 import re
 from typing import Final
 
-from orca.model.image_reference import parse_reference
+from orca.model.images.references import parse_reference
 
 _CLASSIC_RESULT: Final = re.compile(r" ---> ([0-9a-f]{12})")
 _CLASSIC_STAGE: Final = re.compile(r"Step \d+/\d+ : FROM ", re.IGNORECASE)

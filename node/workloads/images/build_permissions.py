@@ -8,13 +8,13 @@ from collections.abc import Iterable
 
 from consensus.state.cluster import ClusterState
 from node.api.token_limits import Reach, settings
-from node.core.service_lookup import retained_specs
+from node.core.services.lookup import retained_specs
 from orca.errors import ForbiddenError
 from orca.image_build_fingerprint import BuildSource
-from orca.model.core_api_view import ImageBuild
 from orca.model.ids import ProjectName
-from orca.model.image_pin import image_of, pin_of, without_alias
-from orca.model.image_reference import parse_reference
+from orca.model.images.build_request import ImageBuild
+from orca.model.images.pins import image_of, pin_of, without_alias
+from orca.model.images.references import parse_reference
 
 _UNLIMITED = "this requires an admin, or a deployer that is not limited to projects"
 

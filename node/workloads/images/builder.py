@@ -10,7 +10,7 @@ import msgspec
 import trio
 
 from consensus.driver import ReplicaDriver
-from node.core.egress import ALLOW_HINT, Egress
+from node.core.network.egress import ALLOW_HINT, Egress
 from node.runtime.docker.image.context_tree import ContextTree
 from node.runtime.image_identity import LocalImage
 from node.workloads.images.base_images_from_build_log import BuildInputs
@@ -22,12 +22,12 @@ from node.workloads.images.registry_manifest_client import fetch_pin
 from node.workloads.images.registry_preflight import check_plain_names, pull_problem
 from orca.errors import ConflictError, ForbiddenError, OrcaError, RuntimeFailedError
 from orca.image_build_fingerprint import BuildSource, Entries, chained_digest, read_context
-from orca.model.build import ContextClaim, ContextListing
-from orca.model.core_api_view import ImageBuild
 from orca.model.ids import ProjectName
-from orca.model.image_pin import ImagePin, image_of, pin_of, without_alias
-from orca.model.image_reference import parse_reference
-from orca.model.spec import ImageOrigin, ServiceSpec
+from orca.model.images.build import ContextClaim, ContextListing
+from orca.model.images.build_request import ImageBuild
+from orca.model.images.pins import ImagePin, image_of, pin_of, without_alias
+from orca.model.images.references import parse_reference
+from orca.model.spec.service import ImageOrigin, ServiceSpec
 
 if TYPE_CHECKING:
     from node.runtime.docker import DockerRuntime

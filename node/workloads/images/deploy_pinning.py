@@ -15,21 +15,14 @@ from node.workloads.images.peer_rpc import FindImage, ImagePeers, InspectReplica
 from node.workloads.images.pin_policy import Candidate, Evidence, Previous, Verdict
 from node.workloads.images.tag_resolution import ImageLookup, ImageQuery, query_of
 from orca.errors import ForbiddenError, ImageNotFoundError, OrcaError
-from orca.model.allocation import DesiredStatus
-from orca.model.core_api_view import DeployRequest
+from orca.model.deploys.requests import DeployRequest
 from orca.model.ids import NodeId, ProjectName, ServiceId, display_name
-from orca.model.image_pin import (
-    UNBUILT,
-    ImagePin,
-    image_of,
-    pin_of,
-    short_digest,
-    with_pin,
-)
-from orca.model.image_reference import parse_reference
-from orca.model.registry_credentials import RegistryCredentials
-from orca.model.registry_view import RegistryLoginRequest
-from orca.model.spec import PullPolicy, ServiceSpec, template_hash
+from orca.model.images.pins import UNBUILT, ImagePin, image_of, pin_of, short_digest, with_pin
+from orca.model.images.references import parse_reference
+from orca.model.images.registries import RegistryLoginRequest
+from orca.model.images.registry_credentials import RegistryCredentials
+from orca.model.replicas.allocation import DesiredStatus
+from orca.model.spec.service import PullPolicy, ServiceSpec, template_hash
 
 LATE_PIN_WAIT_S: Final = 4.0
 POLL_S: Final = 0.05

@@ -10,12 +10,12 @@ from urllib.parse import SplitResult, quote, unquote, urljoin, urlsplit, urlunsp
 import trio
 
 from node.core import egress_connector
-from node.core.egress import ALLOW_HINT
-from node.core.egress_connector import DeniedError, Guard
+from node.core.network.egress import ALLOW_HINT
+from node.core.network.egress_connector import DeniedError, Guard
 from orca.client.responses import reason_of
 from orca.client.tls import tls_connector
 from orca.errors import ForbiddenError, PeerProtocolError
-from orca.host_trust import client_context
+from orca.host.host_trust import client_context
 from orca.http import Connect, HttpClient, HttpConnection, HttpStream, tcp_connector
 from orca.version import VERSION
 

@@ -17,9 +17,9 @@ from node.runtime.docker.image.build_directory import BuildDirectory
 from node.runtime.docker.image.context_tree import ContextTree
 from orca.errors import ConflictError, InvalidRequestError, OrcaError, RuntimeFailedError
 from orca.image_build_fingerprint import BuildSource, Entries, read_context
-from orca.model.build import STAMP_BYTES, ContextClaim, ContextListing
-from orca.model.core_api_view import ImageBuild
 from orca.model.ids import ProjectName
+from orca.model.images.build import STAMP_BYTES, ContextClaim, ContextListing
+from orca.model.images.build_request import ImageBuild
 
 KEPT_S: Final = 24 * 3600.0
 CLAIMED_S: Final = 600.0

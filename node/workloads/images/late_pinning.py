@@ -10,16 +10,16 @@ import trio
 from consensus.driver import ReplicaDriver
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import PinImage
-from node.core.proposer import raise_if_rejected
-from node.core.wakeup import Wakeup
+from node.core.state.proposer import raise_if_rejected
+from node.core.tasks.wakeup import Wakeup
 from node.workloads.images.tag_resolution import ImageLookup, query_of
-from orca.clock_rng_ids import Clock
 from orca.errors import OrcaError
-from orca.model.allocation import Allocation, DesiredStatus
 from orca.model.ids import NodeId, ServiceId, ServiceName, service_id
-from orca.model.image_pin import image_of, pin_of
-from orca.model.job_derivation import SCHEDULED
-from orca.model.spec import ServiceSpec
+from orca.model.images.pins import image_of, pin_of
+from orca.model.replicas.allocation import Allocation, DesiredStatus
+from orca.model.spec.job_derivation import SCHEDULED
+from orca.model.spec.service import ServiceSpec
+from orca.timing.clock_rng_ids import Clock
 
 _log = structlog.get_logger("orca.images")
 PAUSE_S: Final = 0.1

@@ -15,9 +15,9 @@ from node.workloads.images.registry_manifest_client import is_denial
 from node.workloads.images.tag_resolution import Depth, ImageLookup, ImageQuery
 from orca.errors import ForbiddenError, OrcaError
 from orca.model.ids import ProjectName
-from orca.model.image_reference import parse_reference
-from orca.model.registry_credentials import RegistryCredentials
-from orca.model.spec import PullPolicy
+from orca.model.images.references import parse_reference
+from orca.model.images.registry_credentials import RegistryCredentials
+from orca.model.spec.service import PullPolicy
 
 REGISTRY_S: Final = 15.0
 """For all images of a request together: clients wait 30 s for a response."""

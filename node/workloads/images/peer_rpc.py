@@ -29,7 +29,7 @@ from orca.errors import (
     RuntimeUnavailableError,
 )
 from orca.model.ids import AllocationId, LogIndex, NodeId
-from orca.model.image_pin import ImagePin, image_of
+from orca.model.images.pins import ImagePin, image_of
 
 _log = structlog.get_logger("orca.images")
 RESPONSE_S: Final = 4.0

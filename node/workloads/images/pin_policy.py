@@ -12,13 +12,13 @@ from typing import Final
 import msgspec
 
 from consensus.state.cluster import ClusterState, ServiceRecord
-from node.core.service_lookup import retained_specs
+from node.core.services.lookup import retained_specs
 from orca.model.ids import ProjectName
-from orca.model.image_pin import ImagePin, image_of, pin_of, without_alias
-from orca.model.image_reference import HOLD_REGISTRY, parse_reference
-from orca.model.job_derivation import ONE_OFF, is_run, run_stem
-from orca.model.registry_credentials import split_login_secret
-from orca.model.spec import ContainerImage, PullPolicy, ServiceSpec
+from orca.model.images.pins import ImagePin, image_of, pin_of, without_alias
+from orca.model.images.references import HOLD_REGISTRY, parse_reference
+from orca.model.images.registry_credentials import split_login_secret
+from orca.model.spec.job_derivation import ONE_OFF, is_run, run_stem
+from orca.model.spec.service import ContainerImage, PullPolicy, ServiceSpec
 
 _IMAGE_ID: Final = re.compile(r"(sha256:)?[0-9a-f]+")
 

@@ -7,17 +7,17 @@ import msgspec
 import structlog
 
 from consensus.driver import ReplicaDriver
-from consensus.state.approvals import is_unlimited
+from consensus.state.queries.ingress.approvals import is_unlimited
 from node.cluster.secrets import Secrets
-from node.core.egress import ALLOW_HINT, Egress
-from node.core.egress_connector import Guard
+from node.core.network.egress import ALLOW_HINT, Egress
+from node.core.network.egress_connector import Guard
 from node.workloads.images.registry_manifest_client import check_login
 from orca.errors import ForbiddenError, InvalidRequestError, NotAvailableError, NotFoundError, OrcaError
+from orca.model.access.roles_and_ca_states import Author
 from orca.model.ids import ProjectName, RequestId
-from orca.model.registry_credentials import RegistryCredentials, login_secret, split_login_secret
-from orca.model.registry_view import RegistryLoginRequest, RegistryLoginView
-from orca.model.roles_and_ca_states import Author
-from orca.model.secrets import SECRET_NAME
+from orca.model.images.registries import RegistryLoginRequest, RegistryLoginView
+from orca.model.images.registry_credentials import RegistryCredentials, login_secret, split_login_secret
+from orca.model.secrets.references import SECRET_NAME
 
 _log = structlog.get_logger("orca.images")
 _REGISTRY: Final = re.compile(r"[a-z0-9]([a-z0-9.-]{0,126}[a-z0-9])?(:[0-9]{1,5})?")

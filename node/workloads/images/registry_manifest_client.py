@@ -15,7 +15,7 @@ from urllib.parse import urlencode, urlsplit
 import msgspec
 import trio
 
-from node.core.egress_connector import DeniedError, Guard
+from node.core.network.egress_connector import DeniedError, Guard
 from node.runtime.image_identity import declared_version, declared_volumes, fingerprint
 from node.workloads.images.challenges import parse_challenges
 from node.workloads.images.guarded_http import NETWORK_ERRORS, GuardedClient, describe_failure
@@ -29,11 +29,11 @@ from orca.errors import (
     RateLimitedError,
 )
 from orca.http import HttpReply
-from orca.model.architectures import linux_architectures
-from orca.model.image_pin import ImagePin
-from orca.model.image_reference import DEFAULT_REGISTRY, ImageReference
-from orca.model.registry_credentials import RegistryCredentials
-from orca.model.spec import ImageOrigin
+from orca.model.images.pins import ImagePin
+from orca.model.images.references import DEFAULT_REGISTRY, ImageReference
+from orca.model.images.registry_credentials import RegistryCredentials
+from orca.model.nodes.architectures import linux_architectures
+from orca.model.spec.service import ImageOrigin
 
 TIMEOUT_S: Final = 6.0
 RESPONSE_BYTES_MAX: Final = 8 * 2**20

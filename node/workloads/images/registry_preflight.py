@@ -4,12 +4,12 @@ import re
 from collections.abc import Iterable
 from typing import Final
 
-from node.core.egress import Egress
+from node.core.network.egress import Egress
 from node.workloads.images.registry_manifest_client import check_access, is_denial
 from orca.errors import ForbiddenError, OrcaError
 from orca.model.ids import ProjectName
-from orca.model.image_reference import parse_reference
-from orca.model.registry_credentials import RegistryCredentials
+from orca.model.images.references import parse_reference
+from orca.model.images.registry_credentials import RegistryCredentials
 
 _PLAIN_COMPONENT: Final = re.compile(r"[\w.:@\[\]-]+", re.ASCII)
 

@@ -7,15 +7,15 @@ import structlog
 import trio
 
 from consensus.driver import ReplicaDriver
-from node.core.service_lookup import retained_specs
-from node.core.wakeup import Wakeup
+from node.core.services.lookup import retained_specs
+from node.core.tasks.wakeup import Wakeup
 from node.workloads.images.peer_rpc import FindImage, ImagePeers
 from node.workloads.images.retention import holders
 from orca.errors import OrcaError
 from orca.model.ids import NodeId, display_name
-from orca.model.image_pin import image_of, pin_of
-from orca.model.node import NodeFacts
-from orca.model.spec import ServiceSpec
+from orca.model.images.pins import image_of, pin_of
+from orca.model.nodes.facts import NodeFacts
+from orca.model.spec.service import ServiceSpec
 
 _log = structlog.get_logger("orca.images")
 PAUSE_S: Final = 0.2

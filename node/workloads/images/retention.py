@@ -5,15 +5,15 @@ from collections.abc import Iterable, Mapping
 from typing import Final
 
 from consensus.state.cluster import ClusterState
-from node.core.service_lookup import retained_specs
+from node.core.services.lookup import retained_specs
 from node.runtime.image_identity import LocalImage
-from orca.model.allocation import DesiredStatus
+from orca.model.access.roles_and_ca_states import NodeRole
 from orca.model.ids import NodeId, ProjectName
-from orca.model.image_pin import ImagePin, image_of, pin_of
-from orca.model.image_reference import parse_reference
-from orca.model.node import NodeAvailability, NodeFacts
-from orca.model.roles_and_ca_states import NodeRole
-from orca.model.spec import RuntimeKind
+from orca.model.images.pins import ImagePin, image_of, pin_of
+from orca.model.images.references import parse_reference
+from orca.model.nodes.facts import NodeAvailability, NodeFacts
+from orca.model.replicas.allocation import DesiredStatus
+from orca.model.spec.service import RuntimeKind
 
 HOLDERS: Final = 2
 """Nodes that keep a project's local images, besides those that built or ran them."""

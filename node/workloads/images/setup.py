@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING, Final
 from consensus.driver import ReplicaDriver
 from consensus.state.commands import PinImage
 from node.cluster.secrets import Secrets
-from node.core.egress import Egress
-from node.core.proposer import raise_if_rejected
-from node.core.supervisor import Tasks
-from node.core.wakeup import Wakeup
+from node.core.network.egress import Egress
+from node.core.state.proposer import raise_if_rejected
+from node.core.tasks.supervisor import Tasks
+from node.core.tasks.wakeup import Wakeup
 from node.mesh.driver import Mesh
 from node.workloads.images.builder import ImageBuilder
 from node.workloads.images.deploy_pinning import Deployer, NeededLogins, Resolution, ResolvedImages, store_logins
@@ -21,14 +21,14 @@ from node.workloads.images.peer_rpc import FindImage, ImagePeers, ResolveTag
 from node.workloads.images.registry_logins import RegistryLogins
 from node.workloads.images.replication import ImageReplication
 from node.workloads.images.tag_resolution import ImageLookup, query_of
-from orca.clock_rng_ids import Clock
 from orca.errors import ForbiddenError
-from orca.model.core_api_view import ChangeAction, ChangeReply, DeployRequest
+from orca.model.deploys.requests import ChangeAction, ChangeReply, DeployRequest
 from orca.model.ids import NodeId, ServiceId
-from orca.model.image_pin import image_of, pin_of, short_digest
-from orca.model.job_derivation import is_run
-from orca.model.node import NodeFacts
-from orca.model.spec import PullPolicy, RuntimeKind, ServiceSpec
+from orca.model.images.pins import image_of, pin_of, short_digest
+from orca.model.nodes.facts import NodeFacts
+from orca.model.spec.job_derivation import is_run
+from orca.model.spec.service import PullPolicy, RuntimeKind, ServiceSpec
+from orca.timing.clock_rng_ids import Clock
 
 if TYPE_CHECKING:
     from node.runtime.docker import DockerRuntime

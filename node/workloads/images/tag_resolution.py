@@ -9,9 +9,9 @@ import msgspec
 import trio
 
 from consensus.state.cluster import ClusterState
-from consensus.state.update_queries import rehearsed_project
-from node.core.egress import ALLOW_HINT, Egress
-from node.core.egress_connector import Guard
+from consensus.state.queries.updates.status import rehearsed_project
+from node.core.network.egress import ALLOW_HINT, Egress
+from node.core.network.egress_connector import Guard
 from node.runtime.image_identity import LocalImage
 from node.workloads.images.builder import ImageBuilder
 from node.workloads.images.pin_policy import Candidate, Evidence
@@ -20,12 +20,12 @@ from node.workloads.images.registry_manifest_client import check_access, fetch_p
 from node.workloads.images.registry_preflight import pull_problem
 from orca.client.docker_credentials import docker_credentials
 from orca.errors import ForbiddenError, ImageNotFoundError, NotAvailableError, OrcaError, RateLimitedError
-from orca.model.architectures import linux_architectures
 from orca.model.ids import AllocationId, NodeId, ProjectName
-from orca.model.image_pin import CONTENT_PREFIX, ImagePin, image_of, pin_of
-from orca.model.image_reference import parse_reference
-from orca.model.registry_credentials import RegistryCredentials
-from orca.model.spec import ContainerImage, ImageOrigin, PullPolicy, ServiceSpec
+from orca.model.images.pins import CONTENT_PREFIX, ImagePin, image_of, pin_of
+from orca.model.images.references import parse_reference
+from orca.model.images.registry_credentials import RegistryCredentials
+from orca.model.nodes.architectures import linux_architectures
+from orca.model.spec.service import ContainerImage, ImageOrigin, PullPolicy, ServiceSpec
 
 if TYPE_CHECKING:
     from node.runtime.docker import DockerRuntime

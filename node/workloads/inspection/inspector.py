@@ -10,11 +10,11 @@ import psutil
 import trio
 from msgspec.structs import replace
 
-from consensus.state.schema_gates import SchemaGate
-from consensus.state.update_queries import is_rehearsal, rehearsed_project, running_update
-from consensus.state.update_records import UpdateRecord
+from consensus.state.queries.updates.status import is_rehearsal, rehearsed_project, running_update
+from consensus.state.records.updates import UpdateRecord
+from consensus.state.schema_changes import SchemaGate
 from node.app_data.backups.server_scripts import running_databases
-from node.app_data.failover_setup import Failover
+from node.app_data.failover.setup import Failover
 from node.cluster.setup import ClusterServices
 from node.feature import NodeContext
 from node.mesh.message_decoder import reader
@@ -39,11 +39,11 @@ from node.workloads.inspection.servers import describe_server
 from node.workloads.inspection.sqlite_files import describe_sqlite_files
 from node.workloads.runtime_factory import Runtimes
 from orca.errors import ConflictError, ForbiddenError, NotAvailableError, NotFoundError, OrcaError
-from orca.model.architectures import image_architecture
+from orca.model.access.roles_and_ca_states import NodeRole
 from orca.model.ids import AllocationId, NodeId, ProjectName
-from orca.model.image_pin import image_of, pin_of
-from orca.model.roles_and_ca_states import NodeRole
-from orca.model.spec import Protocol, ServiceSpec
+from orca.model.images.pins import image_of, pin_of
+from orca.model.nodes.architectures import image_architecture
+from orca.model.spec.service import Protocol, ServiceSpec
 from orca.model.units import format_bytes
 from orca.model.updates.findings import DatabaseFinding, Findings, PageFinding
 

@@ -6,11 +6,11 @@ from urllib.parse import urljoin, urlsplit, urlunsplit
 
 import trio
 
-from node.core.replica_connection import connect_to_replica
+from node.core.network.replica_connection import connect_to_replica
 from node.workloads.inspection.messages import Page
 from orca.errors import PeerProtocolError
 from orca.http import HttpConnection, HttpStream
-from orca.model.allocation import Endpoint
+from orca.model.replicas.allocation import Endpoint
 from orca.model.updates.findings import PageFinding
 
 TIMEOUT_S: Final = 30.0

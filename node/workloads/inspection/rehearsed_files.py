@@ -10,21 +10,21 @@ from typing import Final
 import trio
 
 from consensus.state.cluster import ClusterState
-from consensus.state.releases import services_of
-from consensus.state.update_queries import running_updates
-from consensus.state.update_records import UpdateRecord
+from consensus.state.queries.services.releases import services_of
+from consensus.state.queries.updates.status import running_updates
+from consensus.state.records.updates import UpdateRecord
 from node.app_data.backups.tar_summary import printable
 from node.app_data.volumes.transfer.local_volumes import on_disk
-from node.core.wakeup import Wakeup
+from node.core.tasks.wakeup import Wakeup
 from node.runtime.docker import DockerRuntime
 from node.runtime.docker.container.own_files import in_search_thread
 from node.workloads.inspection.data_use import FileUse, unused_data
 from node.workloads.inspection.use_watch import UseWatch
 from orca.errors import ConflictError, InstanceNotFoundError
 from orca.model.ids import ProjectName
-from orca.model.storage import written_volumes
 from orca.model.updates.findings import SQLITE_PREFIX
 from orca.model.updates.progress import UpdatePhase
+from orca.model.volumes.storage import written_volumes
 
 _PROBLEMS_MAX: Final = 3
 

@@ -15,9 +15,9 @@ from node.app_data.backups.tar_summary import printable
 from node.runtime.sqlite_log import SQLITE_MAGIC
 from node.workloads.inspection.servers import DESCRIBE_S, parse_description, with_verdict
 from node.workloads.inspection.top_directories import top_directories
-from orca import safe_paths
-from orca.child_processes import run_program
 from orca.errors import NotAvailableError
+from orca.host import safe_paths
+from orca.host.child_processes import run_program
 from orca.model.updates.findings import (
     CHECKSUM_CHARACTERS,
     CHECKSUM_COLUMNS,

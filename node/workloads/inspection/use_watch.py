@@ -5,7 +5,7 @@ from collections import defaultdict
 from contextlib import suppress
 from pathlib import Path, PurePosixPath
 
-from node.core.file_watch import FileWatch, Use
+from node.core.host.file_watch import FileWatch, Use
 from node.workloads.inspection.data_use import FileUse
 from node.workloads.inspection.top_directories import top_directories
 

@@ -18,8 +18,8 @@ from node.workloads.log_archive.line_pattern import LinePattern
 from node.workloads.log_archive.local_search import SLICE_LINES, LocalSearch, notice
 from node.workloads.log_archive.selection import LogSelection
 from orca.errors import InvalidRequestError, NotFoundError, OrcaError
-from orca.model.core_api_view import LogRecord
 from orca.model.ids import NodeId
+from orca.model.monitoring.views import LogRecord
 from orca.model.units import WallMs
 
 HEARTBEAT_S: Final = 1.0

@@ -6,7 +6,7 @@ from typing import Final
 
 import trio
 
-from node.core.system_calls import add_inotify_watch, open_inotify
+from node.core.host.system_calls import add_inotify_watch, open_inotify
 
 _IN_MODIFY: Final = 0x2
 _IN_CREATE: Final = 0x100

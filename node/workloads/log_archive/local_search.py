@@ -8,17 +8,17 @@ import msgspec
 import trio
 
 from node.api.query_param_types import LogsQuery
-from node.core.service_lookup import require_service
+from node.core.services.lookup import require_service
 from node.workloads.log_archive import missing_periods
 from node.workloads.log_archive.line_pattern import LinePattern
 from node.workloads.log_archive.recorder import LogRecorder
 from node.workloads.log_archive.search import Search, Step
 from node.workloads.log_archive.segments import Origin
 from node.workloads.log_archive.selection import LogSelection
-from orca.backup_times import format_time
-from orca.model.allocation import DesiredStatus
-from orca.model.core_api_view import LogRecord
+from orca.messages.times import format_time
 from orca.model.ids import AllocationId, NodeId, ServiceId
+from orca.model.monitoring.views import LogRecord
+from orca.model.replicas.allocation import DesiredStatus
 from orca.model.units import WallMs
 
 SLICE_S: Final = 0.05

@@ -7,7 +7,7 @@ from typing import Final
 from node.workloads.log_archive.blocks import Gap, Loss
 from node.workloads.log_archive.search import Search
 from node.workloads.log_archive.segments import Origin
-from orca.backup_times import format_time
+from orca.messages.times import format_time
 from orca.model.ids import ServiceId, display_name
 from orca.model.units import format_duration
 

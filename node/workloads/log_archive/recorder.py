@@ -15,12 +15,12 @@ import trio
 from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
-from node.core.callback_hooks import Hook
-from node.core.credential_masking import masked
-from node.core.log_export_queue import ExportBatch, LogExportQueue
-from node.core.node_clock import host_clock, host_lead_ms, is_in_doubt
-from node.core.redaction import Redact
-from node.core.wakeup import Wakeup
+from node.core.clock.node_clock import host_clock, host_lead_ms, is_in_doubt
+from node.core.monitoring.log_export_queue import ExportBatch, LogExportQueue
+from node.core.secrets.credential_masking import masked
+from node.core.secrets.redaction import Redact
+from node.core.tasks.callback_hooks import Hook
+from node.core.tasks.wakeup import Wakeup
 from node.runtime.docker.runtime import DockerRuntime
 from node.runtime.interface import Instance, InstanceRemoved, InstanceState, Runtime, RuntimeEvent, RuntimeStateChanged
 from node.runtime.log_files import LogFiles
@@ -32,12 +32,12 @@ from node.workloads.log_archive.file_tail import FileTail
 from node.workloads.log_archive.flood_limit import FloodLimit
 from node.workloads.log_archive.segments import Origin
 from node.workloads.log_archive.store import SWEEP_MS, LogStore
-from orca.clock_rng_ids import Clock
 from orca.errors import InstanceNotFoundError, OrcaError
-from orca.model.allocation import Allocation
 from orca.model.ids import AllocationId
-from orca.model.secrets import secrets_of
-from orca.model.spec import RuntimeKind
+from orca.model.replicas.allocation import Allocation
+from orca.model.secrets.references import secrets_of
+from orca.model.spec.service import RuntimeKind
+from orca.timing.clock_rng_ids import Clock
 
 POLL_S: Final = 1.0
 """How often the size of a log is checked while it has output that is not copied yet."""

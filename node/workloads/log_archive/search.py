@@ -16,8 +16,8 @@ from node.workloads.log_archive.blocks import Block, Gap
 from node.workloads.log_archive.line_pattern import LinePattern
 from node.workloads.log_archive.segments import Origin, Segment
 from node.workloads.log_archive.store import LogStore
-from orca.model.core_api_view import LogRecord
 from orca.model.ids import AllocationId
+from orca.model.monitoring.views import LogRecord
 from orca.model.units import WallMs
 
 type Step = tuple[int, LogRecord | None]

@@ -6,8 +6,8 @@ from functools import cached_property
 from typing import Final
 
 from orca.model.ids import AllocationId, ServiceId, SpecRevision
-from orca.model.run_names import owner_of
-from orca.model.spec import RuntimeKind
+from orca.model.services.run_names import owner_of
+from orca.model.spec.service import RuntimeKind
 
 _FILE_SYSTEM_BLOCK_BYTES: Final = 4096
 _NAME: Final = re.compile(

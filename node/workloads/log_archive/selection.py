@@ -4,7 +4,7 @@ from dataclasses import dataclass
 
 from node.api.query_param_types import LogsQuery
 from orca.model.ids import AllocationId, ProjectName, ServiceId, split_service_id
-from orca.model.run_names import owner_of
+from orca.model.services.run_names import owner_of
 
 
 @dataclass(frozen=True)

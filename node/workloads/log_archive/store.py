@@ -16,9 +16,9 @@ import structlog
 from node.workloads.log_archive import blocks, retention
 from node.workloads.log_archive.blocks import Block, Cursor
 from node.workloads.log_archive.segments import Origin, Segment, parse_name
-from orca.atomic_files import replace_file
 from orca.config import _LogsSection
 from orca.errors import UNREADABLE
+from orca.host.atomic_files import replace_file
 from orca.model.ids import AllocationId, ServiceId
 
 _log = structlog.get_logger("orca.node")

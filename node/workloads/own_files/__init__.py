@@ -1,6 +1,6 @@
 """Keep the files that a container writes outside its volumes, wherever Compose would have kept the container.
 
-**The rule: a container's own files reach its successor, or are set aside.** `consensus.state.succession` says which
+**The rule: a container's own files reach its successor, or are set aside.** `consensus.state.queries.services.succession` says which
 replica succeeds which.
 
 1. Before a container is removed, its writable layer becomes a *parcel* in the node's data directory (`parcels`).

@@ -8,7 +8,7 @@ from typing import Final
 import trio
 
 from consensus.state.cluster import ClusterState
-from consensus.state.succession import keeps_files, predecessors
+from consensus.state.queries.services.succession import keeps_files, predecessors
 from node.feature import NodeContext
 from node.mesh.rpc import ask_all
 from node.runtime.docker import DockerRuntime
@@ -19,10 +19,10 @@ from node.workloads.own_files.policy import Parcel, nodes_to_ask, running_predec
 from node.workloads.own_files.stale_logs import restored_targets, retire_logs
 from node.workloads.own_files.transfer import Transfer
 from orca.errors import NodeUnreachableError, NotAvailableError, OrcaError
-from orca.model.allocation import Allocation, DesiredStatus
-from orca.model.event import EventKind, Severity
+from orca.model.events import EventKind, Severity
 from orca.model.ids import AllocationId, NodeId, display_name
-from orca.model.spec import ServiceSpec
+from orca.model.replicas.allocation import Allocation, DesiredStatus
+from orca.model.spec.service import ServiceSpec
 
 _POLL_S: Final = 0.1
 _PATIENCE_S: Final = 10.0

@@ -7,7 +7,7 @@ from typing import Final
 import structlog
 import trio
 
-from consensus.state.succession import may_have_successor
+from consensus.state.queries.services.succession import may_have_successor
 from node.cluster.setup import ClusterServices
 from node.feature import NodeContext
 from node.runtime.docker import DockerRuntime
@@ -18,9 +18,9 @@ from node.workloads.own_files.policy import Fate, Parcel, fate_of, runs_containe
 from node.workloads.own_files.search import FileSearch
 from node.workloads.own_files.transfer import Transfer
 from orca.errors import InstanceNotFoundError, OrcaError
-from orca.model.event import EventKind, Severity
+from orca.model.events import EventKind, Severity
 from orca.model.ids import AllocationId, NodeId, display_name
-from orca.model.storage import local_volumes
+from orca.model.volumes.storage import local_volumes
 
 _log = structlog.get_logger("orca.reconciler")
 _SWEEP_S: Final = 5.0

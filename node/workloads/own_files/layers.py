@@ -16,8 +16,8 @@ import trio
 
 from node.runtime.docker.container.own_files import in_search_thread, list_directory
 from node.workloads.own_files.survey import is_transient
-from orca.child_processes import helper_process, last_line, run_program
-from orca.model.own_files import MOVED_BYTES_MAX
+from orca.host.child_processes import helper_process, last_line, run_program
+from orca.model.replicas.own_files import MOVED_BYTES_MAX
 from orca.model.units import WallMs
 
 _MARKER: Final = "orca-inherited"

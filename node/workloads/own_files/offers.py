@@ -7,7 +7,7 @@ import msgspec
 import trio
 
 from consensus.state.cluster import ClusterState
-from consensus.state.succession import is_same_container, may_have_successor
+from consensus.state.queries.services.succession import is_same_container, may_have_successor
 from node.feature import NodeContext
 from node.runtime.docker import DockerRuntime
 from node.workloads.own_files import layers
@@ -16,8 +16,8 @@ from node.workloads.own_files.policy import Parcel, running_predecessors
 from node.workloads.own_files.search import FileSearch, disposable_paths
 from node.workloads.own_files.survey import START_MARGIN_MS
 from orca.errors import InstanceNotFoundError, NotAvailableError, RuntimeFailedError
-from orca.model.allocation import Allocation
 from orca.model.ids import AllocationId, NodeId
+from orca.model.replicas.allocation import Allocation
 from orca.model.units import WallMs
 
 

@@ -14,10 +14,10 @@ import trio
 
 from node.workloads.own_files import layers
 from node.workloads.own_files.policy import Parcel
-from orca.atomic_files import replace_file
 from orca.errors import UNREADABLE
+from orca.host.atomic_files import replace_file
 from orca.model.ids import AllocationId
-from orca.model.own_files import SET_ASIDE_DIRECTORY
+from orca.model.replicas.own_files import SET_ASIDE_DIRECTORY
 
 _DESCRIPTION: Final = "parcel.json"
 _FILES: Final = "files"

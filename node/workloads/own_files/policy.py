@@ -10,15 +10,20 @@ import msgspec
 from consensus.scheduler.reconciliation.allocation_health import is_terminal
 from consensus.scheduler.reconciliation.update_order import effective_order
 from consensus.state.cluster import ClusterState
-from consensus.state.succession import former_nodes, is_same_container, may_have_successor, predecessors
+from consensus.state.queries.services.succession import (
+    former_nodes,
+    is_same_container,
+    may_have_successor,
+    predecessors,
+)
 from node.workloads.own_files.survey import Survey
-from orca.model.allocation import Allocation, AllocationStatus, DesiredStatus, Phase
 from orca.model.ids import AllocationId, NodeId
-from orca.model.node import NodeFacts
-from orca.model.rollout_settings import UpdateOrder
-from orca.model.spec import RuntimeKind
-from orca.model.storage import local_volumes
+from orca.model.nodes.facts import NodeFacts
+from orca.model.replicas.allocation import Allocation, AllocationStatus, DesiredStatus, Phase
+from orca.model.spec.rollout import UpdateOrder
+from orca.model.spec.service import RuntimeKind
 from orca.model.units import WallMs
+from orca.model.volumes.storage import local_volumes
 
 type Statuses = Mapping[AllocationId, AllocationStatus]
 

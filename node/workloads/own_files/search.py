@@ -8,7 +8,7 @@ from typing import Final
 import trio
 
 from consensus.state.cluster import ClusterState
-from node.core.observed_state import ObservedTable
+from node.core.state.observed_state import ObservedTable
 from node.runtime.docker import DockerRuntime
 from node.runtime.docker.container.own_files import OwnFiles, in_search_thread
 from node.store.lmdb_environment import Environment
@@ -17,10 +17,10 @@ from node.workloads.own_files.layers import inherited_at_ms
 from node.workloads.own_files.port_openings import PortOpenings
 from node.workloads.own_files.survey import START_MARGIN_MS, Start, Survey, end_of_start, survey_files
 from orca.errors import OrcaError, StoreFullError
-from orca.model.allocation import Allocation, Phase
-from orca.model.connectivity import joined_namespaces
 from orca.model.ids import AllocationId, NodeId
-from orca.model.spec import RuntimeKind, ServiceSpec
+from orca.model.replicas.allocation import Allocation, Phase
+from orca.model.spec.connectivity import joined_namespaces
+from orca.model.spec.service import RuntimeKind, ServiceSpec
 from orca.model.units import WallMs
 
 CHECK_S: Final = 5.0

@@ -9,11 +9,11 @@ from pathlib import Path
 
 from consensus.state.cluster import ClusterState
 from node.runtime.sqlite_log import LOG_SUFFIXES
-from orca import safe_paths
-from orca.model.allocation import Allocation
-from orca.model.restore import RestorePhase
-from orca.model.spec import ServiceSpec
-from orca.model.storage import written_volumes
+from orca.host import safe_paths
+from orca.model.replicas.allocation import Allocation
+from orca.model.restores.views import RestorePhase
+from orca.model.spec.service import ServiceSpec
+from orca.model.volumes.storage import written_volumes
 
 
 def restored_targets(state: ClusterState, spec: ServiceSpec, predecessor: Allocation) -> list[str]:

@@ -17,7 +17,7 @@ from collections.abc import Iterable
 from typing import Final, NamedTuple
 
 from node.runtime.docker.container.own_files import OwnFile
-from orca.model.own_files import MOVED_BYTES_MAX
+from orca.model.replicas.own_files import MOVED_BYTES_MAX
 from orca.model.units import WallMs
 
 DIRECTORIES_MAX: Final = 3

@@ -17,8 +17,8 @@ from node.workloads.own_files.offers import Offer, Offers
 from node.workloads.own_files.parcels import Parcels
 from node.workloads.own_files.policy import Parcel, may_read, may_supply
 from orca.errors import ForbiddenError, NotAvailableError
-from orca.model.allocation import Allocation
 from orca.model.ids import AllocationId, NodeId
+from orca.model.replicas.allocation import Allocation
 
 _SILENCE_S: Final = 30.0
 _DONE: Final = b"done"

@@ -34,14 +34,14 @@ from node.workloads.reconciler.events_and_effects import (
     Tick,
 )
 from node.workloads.reconciler.machine import Reconciler
-from orca.clock_rng_ids import Clock
 from orca.config import ReconcilerConfig
 from orca.errors import InstanceNotFoundError, OrcaError, RuntimeFailedError, RuntimeUnavailableError
-from orca.model.allocation import Endpoint, PrepareProgress
-from orca.model.attached_run import is_attached
-from orca.model.failure_hints import with_hint
 from orca.model.ids import AllocationId
-from orca.model.spec import RuntimeKind
+from orca.model.replicas.allocation import Endpoint, PrepareProgress
+from orca.model.replicas.failure_hints import with_hint
+from orca.model.spec.attached_run import is_attached
+from orca.model.spec.service import RuntimeKind
+from orca.timing.clock_rng_ids import Clock
 
 _STEPS_PER_TURN = 8
 """With only one, a busy node would start a replica in every tenth turn of its event loop."""

@@ -4,12 +4,12 @@ import enum
 
 import msgspec
 
-from node.core.permit import Permit
+from node.core.services.permit import Permit
 from node.runtime.interface import Instance, RuntimeEvent
-from orca.model.allocation import Allocation, AllocationStatus, Endpoint, PrepareProgress
-from orca.model.event import EventKind, Severity
+from orca.model.events import EventKind, Severity
 from orca.model.ids import AllocationId
-from orca.model.spec import RuntimeKind, ServiceSpec
+from orca.model.replicas.allocation import Allocation, AllocationStatus, Endpoint, PrepareProgress
+from orca.model.spec.service import RuntimeKind, ServiceSpec
 
 
 class _Value(msgspec.Struct, frozen=True, kw_only=True):

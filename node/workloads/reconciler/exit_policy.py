@@ -4,7 +4,7 @@ import enum
 from typing import Final
 
 from node.runtime.interface import InstanceExited
-from orca.model.spec import RestartPolicy, RestartSpec
+from orca.model.spec.service import RestartPolicy, RestartSpec
 
 _SIGNAL_BASE: Final = 128
 _SIGNALS: Final = {1: "SIGHUP", 2: "SIGINT", 3: "SIGQUIT", 4: "SIGILL", 6: "SIGABRT", 7: "SIGBUS", 8: "SIGFPE"}

@@ -9,13 +9,13 @@ from node.workloads.reconciler.events_and_effects import Action
 from node.workloads.reconciler.exit_policy import ExitAction, depends_on_cause, describe_exit, exit_action
 from node.workloads.reconciler.replica_state import AllocationState
 from node.workloads.reconciler.replica_table import ReplicaTable
-from orca.backoff import Backoff
-from orca.clock_rng_ids import Rng
 from orca.config import ReconcilerConfig
-from orca.model.allocation import Phase
-from orca.model.event import EventKind, Severity
-from orca.model.spec import RestartPolicy
+from orca.model.events import EventKind, Severity
+from orca.model.replicas.allocation import Phase
+from orca.model.spec.service import RestartPolicy
 from orca.model.units import Instant, WallMs, format_duration
+from orca.timing.backoff import Backoff
+from orca.timing.clock_rng_ids import Rng
 
 _UNHEALTHY_EXIT_CODE: Final = 1
 _REMOVED: Final = "its instance was removed outside Orca"

@@ -2,7 +2,7 @@
 
 import msgspec
 
-from orca.model.spec import RuntimeKind
+from orca.model.spec.service import RuntimeKind
 from orca.model.units import Instant
 
 

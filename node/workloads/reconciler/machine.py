@@ -43,13 +43,13 @@ from node.workloads.reconciler.replica_state import (
     mark_running,
 )
 from node.workloads.reconciler.replica_table import ReplicaTable
-from orca.clock_rng_ids import Rng
 from orca.config import ReconcilerConfig
-from orca.model.allocation import AllocationStatus, Health, Phase
-from orca.model.event import EventKind, Severity
+from orca.model.events import EventKind, Severity
 from orca.model.ids import AllocationId, NodeId
-from orca.model.spec import RestartPolicy, RuntimeKind, ServiceSpec
+from orca.model.replicas.allocation import AllocationStatus, Health, Phase
+from orca.model.spec.service import RestartPolicy, RuntimeKind, ServiceSpec
 from orca.model.units import Instant, WallMs
+from orca.timing.clock_rng_ids import Rng
 
 LIST_RETRY_S = 1.0
 _DISPLACED_TRIES_MAX = 6

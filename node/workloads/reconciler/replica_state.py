@@ -4,9 +4,9 @@ import msgspec
 
 from node.runtime.interface import Instance, InstanceExited, InstanceState
 from node.workloads.reconciler.events_and_effects import Action, Assignment
-from orca.model.allocation import TERMINAL_PHASES, AllocationStatus, DesiredStatus
 from orca.model.ids import AllocationId, LeaseEpoch, display_name
-from orca.model.spec import RuntimeKind
+from orca.model.replicas.allocation import TERMINAL_PHASES, AllocationStatus, DesiredStatus
+from orca.model.spec.service import RuntimeKind
 from orca.model.units import Instant
 
 

@@ -16,9 +16,9 @@ from node.workloads.reconciler.events_and_effects import (
 )
 from node.workloads.reconciler.replica_state import AllocationState
 from node.workloads.reconciler.start_limiter import StartLimiter
-from orca.model.allocation import Endpoint
-from orca.model.event import EventKind, Severity
+from orca.model.events import EventKind, Severity
 from orca.model.ids import AllocationId
+from orca.model.replicas.allocation import Endpoint
 from orca.model.units import Instant, WallMs
 
 ORPHAN_STOP_TIMEOUT_S = 10.0

@@ -9,7 +9,7 @@ import structlog
 import trio
 
 from consensus.state.cluster import ClusterState
-from node.core.permit import Permit
+from node.core.services.permit import Permit
 from node.workloads.singletons.lease_claims_and_commands import claims_of
 from node.workloads.singletons.lease_machine import (
     KILL_MARGIN_S,
@@ -35,8 +35,8 @@ from node.workloads.singletons.lease_rpc import LeaseRpc
 from node.workloads.singletons.messages import LeaseGiven, LeasesDone, LeasesHeld, LeasesKept, LeaseWanted
 from node.workloads.singletons.watchdog_deadlines import Deadlines
 from orca.errors import ConflictError, NotAvailableError, OrcaError
-from orca.model.allocation import Allocation, AllocationStatus, Phase
 from orca.model.ids import AllocationId, NodeId
+from orca.model.replicas.allocation import Allocation, AllocationStatus, Phase
 from orca.model.units import Instant
 
 _log = structlog.get_logger("orca.singletons")

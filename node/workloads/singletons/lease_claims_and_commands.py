@@ -16,9 +16,9 @@ from node.workloads.singletons.messages import (
     authorize_peer,
 )
 from orca.errors import ConflictError, InvalidRequestError
-from orca.model.allocation import Allocation, DesiredStatus
 from orca.model.ids import NodeId, singleton_lease
-from orca.model.spec import RuntimeKind
+from orca.model.replicas.allocation import Allocation, DesiredStatus
+from orca.model.spec.service import RuntimeKind
 from orca.model.units import WallMs
 
 type LeaseCommand = AcquireLease | RenewLeases | ReleaseLeases

@@ -7,7 +7,7 @@ import msgspec
 
 from consensus.state.commands import LeaseRef
 from consensus.state.handlers.leases import holder_ttl_s
-from node.core.permit import Permit
+from node.core.services.permit import Permit
 from orca.model.ids import AllocationId, LeaseEpoch, LeaseName
 from orca.model.units import Instant, format_duration
 

@@ -5,7 +5,7 @@ from typing import Final
 import trio
 
 from consensus.driver import ReplicaDriver
-from node.core.proposer import raise_if_rejected
+from node.core.state.proposer import raise_if_rejected
 from node.mesh.driver import Mesh
 from node.mesh.rpc import Rpc
 from node.mesh.stream_purpose import Purpose
@@ -19,9 +19,9 @@ from node.workloads.singletons.messages import (
     read_request,
     read_response,
 )
-from orca.clock_rng_ids import Clock
 from orca.errors import NotLeaderError, PeerProtocolError
 from orca.model.ids import NodeId
+from orca.timing.clock_rng_ids import Clock
 
 RESPONSE_TIMEOUT_S: Final = 5.0
 

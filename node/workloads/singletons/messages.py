@@ -8,8 +8,8 @@ from consensus.state.cluster import ClusterState
 from consensus.state.commands import LeaseRef
 from node.mesh.message_decoder import reader
 from orca.errors import ErrorBody, ForbiddenError
-from orca.model.allocation import Allocation, DesiredStatus
 from orca.model.ids import AllocationId, LeaseEpoch, NodeId
+from orca.model.replicas.allocation import Allocation, DesiredStatus
 
 REFS_MAX = 10_000
 

@@ -5,15 +5,15 @@ from collections.abc import Callable
 from pathlib import Path
 
 from consensus.driver import ReplicaDriver
-from node.core.clock_and_ids import boot_clock
+from node.core.clock.real_clock import boot_clock
 from node.mesh.driver import Mesh
 from node.runtime.workload_files import memory_directory, memory_places
 from node.store.node_identity import Identity
 from node.workloads.singletons.driver import Singletons
 from node.workloads.singletons.lease_rpc import LeaseRpc
 from node.workloads.singletons.watchdog_deadlines import Deadlines
-from orca.clock_rng_ids import Clock
 from orca.config import NodeConfig
+from orca.timing.clock_rng_ids import Clock
 
 
 def make_singletons(

@@ -16,8 +16,8 @@ from pathlib import Path
 from typing import Final
 
 from node.workloads.singletons import watchdog
-from orca.atomic_files import replace_file
 from orca.errors import NotAvailableError
+from orca.host.atomic_files import replace_file
 from orca.model.ids import AllocationId
 from orca.model.units import Instant
 

@@ -15,7 +15,7 @@ from node.app_data.backups.postgres_backup import CONNECT
 from node.app_data.backups.repository.integrity_report import CHECK_S, IntegrityReport
 from node.app_data.backups.server_scripts import MYSQL_LOGIN
 from node.app_data.backups.tar_summary import Database, TarSummary, describe_database
-from node.core.redaction import Redact
+from node.core.secrets.redaction import Redact
 from node.workloads.health.probe_runner import ExecOutcome
 
 type Run = Callable[[tuple[str, ...]], Awaitable[ExecOutcome]]

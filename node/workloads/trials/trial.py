@@ -9,7 +9,7 @@ import trio
 from msgspec.structs import replace
 
 from consensus.scheduler.serving_revision import serving_revision
-from consensus.state.records import RevisionRecord
+from consensus.state.records.services import RevisionRecord
 from node.app_data.backups.repository.peer_rpc import Result, RunTrial
 from node.app_data.backups.repository.wal_positions import Replay
 from node.app_data.backups.repository.wal_replay import recover, wal_tar
@@ -17,8 +17,8 @@ from node.app_data.backups.tar_streams import checked_tar
 from node.app_data.backups.tar_summary import TarSummary
 from node.app_data.volumes.config_bundles import unpack_bundle
 from node.cluster.setup import ClusterServices
-from node.core.redaction import without_secrets
-from node.core.wakeup import Wakeup
+from node.core.secrets.redaction import without_secrets
+from node.core.tasks.wakeup import Wakeup
 from node.feature import NodeContext
 from node.runtime.bind_source_inspection import PathKind, inspect_path
 from node.runtime.bind_sources import BindSources
@@ -28,11 +28,11 @@ from node.runtime.workload_files import WorkloadFiles, memory_places
 from node.workloads.health.probe_selection import probes_of
 from node.workloads.trials.trial_health import TrialHealth
 from orca.errors import NotAvailableError, NotFoundError, OrcaError
-from orca.model.backup import SINGLE_FILE_NAME
+from orca.model.backups.views import SINGLE_FILE_NAME
 from orca.model.ids import AllocationId, ServiceId, SpecRevision
-from orca.model.image_pin import image_of, pin_of
-from orca.model.spec import ContainerImage, MountKind, MountSpec, ServiceSpec, blobs_of
-from orca.model.storage import volumes_of
+from orca.model.images.pins import image_of, pin_of
+from orca.model.spec.service import ContainerImage, MountKind, MountSpec, ServiceSpec, blobs_of
+from orca.model.volumes.storage import volumes_of
 
 if TYPE_CHECKING:
     from node.runtime.docker import DockerRuntime

@@ -12,7 +12,7 @@ from node.app_data.backups.postgres_backup import QUERY, find_data_directory, ru
 from node.app_data.backups.repository.peer_rpc import Result
 from node.app_data.backups.server_scripts import running_databases
 from node.app_data.backups.tar_summary import Database, TarSummary
-from node.core.redaction import Redact
+from node.core.secrets.redaction import Redact
 from node.runtime.interface import ExecRequest
 from node.runtime.volume_tar_validation import FILES
 from node.workloads.health.host_header import HostHeaders
@@ -20,8 +20,8 @@ from node.workloads.health.probe_runner import ExecOutcome, run_check
 from node.workloads.health.probe_selection import ProbeSet
 from node.workloads.trials.integrity_checks import IntegrityChecks
 from orca.errors import ConflictError, ForbiddenError, NotAvailableError, RuntimeFailedError
-from orca.model.allocation import Endpoint
-from orca.model.spec import ExecCheck, ProbeSpec, ServiceSpec
+from orca.model.replicas.allocation import Endpoint
+from orca.model.spec.service import ExecCheck, ProbeSpec, ServiceSpec
 
 if TYPE_CHECKING:
     from node.runtime.docker.container.sandbox import SandboxContainer

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from orca.cli.output.console import Console
     from orca.cli.output.text_layout import Cell
     from orca.client.reads import NodeReads
-    from orca.model.alert import AlertsReply, AlertView, PossibleCause, SilenceView
+    from orca.model.alerts.views import AlertsReply, AlertView, PossibleCause, SilenceView
 
 _OUTPUT_SHOWN: Final = 3
 _SUMMARIES_SHOWN: Final = 10
@@ -160,7 +160,7 @@ async def _show_one(session: Session, name: str, *, is_whole: bool) -> None:
 
 async def _mark(session: Session, action: str, names: Sequence[str], reason: str, ttl_s: float | None) -> None:
     from orca.commands.alert_names import resolve_alerts
-    from orca.model.alert import AcknowledgeRequest, AlertState, ResolveRequest
+    from orca.model.alerts.views import AcknowledgeRequest, AlertState, ResolveRequest
 
     async with session.client() as client:
         known = await client.alerts()
@@ -203,7 +203,7 @@ async def _silence(
     """Suppress notifications for alerts that match all given filters."""
     from orca.commands.name_resolution import resolve_service
     from orca.errors import InvalidRequestError
-    from orca.model.alert import AlertRule, SilenceRequest
+    from orca.model.alerts.views import AlertRule, SilenceRequest
     from orca.model.ids import ProjectName
 
     if ttl_s is None or not reason:
@@ -385,7 +385,7 @@ def explain(alert: AlertView, console: Console) -> None:
 
 def _show_manual(alerts: Sequence[AlertView], console: Console) -> None:
     """Print each troubleshooting section that covers one of `alerts`."""
-    from orca.model.troubleshooting import troubleshooting_link
+    from orca.model.alerts.troubleshooting import troubleshooting_link
 
     for link in dict.fromkeys(troubleshooting_link(one.rule) for one in alerts):
         console.line(f"manual: {link}", "dim")

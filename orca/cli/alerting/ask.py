@@ -10,7 +10,7 @@ from orca.cli.parser_and_dispatch import Session, argument, subcommand
 if TYPE_CHECKING:
     from orca.cli.conversation import Conversation
     from orca.cli.output.console import Console
-    from orca.model.ask_view import AnswerReply, Citation
+    from orca.model.alerts.ask import AnswerReply, Citation
 
 EXIT_UNKNOWN: Final = 3
 _TIMEOUT_S: Final = 180.0

@@ -8,7 +8,7 @@ from orca.cli.parser_and_dispatch import Session, argument, option
 
 if TYPE_CHECKING:
     from orca.cli.output.console import Console
-    from orca.model.notification_channel_view import ChannelRequest, ChannelsReply
+    from orca.model.alerts.notification_channels import ChannelRequest, ChannelsReply
 
 notify_command = CommandGroup(
     "alerts notify", more="Manage channels notified when alerts fire, worsen or resolve.", default="ls"
@@ -81,9 +81,9 @@ async def _test(session: Session, name: str) -> None:
 
 def _request(name: str, address: str, severity: str | None, project: str | None) -> ChannelRequest:
     from orca.errors import InvalidRequestError
-    from orca.model.event import Severity
+    from orca.model.alerts.notification_channels import ChannelRequest
+    from orca.model.events import Severity
     from orca.model.ids import ProjectName
-    from orca.model.notification_channel_view import ChannelRequest
 
     known = {one.value: one for one in Severity}
     if severity is not None and severity not in known:

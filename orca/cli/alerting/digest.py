@@ -7,8 +7,8 @@ from typing import Final
 from orca.cli.output.console import Console
 from orca.cli.output.text_layout import clean, wrap
 from orca.cli.parser_and_dispatch import Session
-from orca.model.alert import AlertProse, Overview
-from orca.model.ask_view import AlertDigest
+from orca.model.alerts.ask import AlertDigest
+from orca.model.alerts.views import AlertProse, Overview
 
 MODEL_TIMEOUT_S: Final = 330.0
 """The node waits less long for its model."""

@@ -11,8 +11,8 @@ if TYPE_CHECKING:
     from orca.client import NodeClient
     from orca.commands.change_outcome import ChangeOutcome
     from orca.commands.progress import Report
-    from orca.model.alert import AlertView
-    from orca.model.remedy import RemediesReply, Remedy
+    from orca.model.alerts.remedies import RemediesReply, Remedy
+    from orca.model.alerts.views import AlertView
 
 
 async def fix(session: Session, name: str, action: str | None, *, is_confirmed: bool) -> int:

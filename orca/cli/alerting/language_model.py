@@ -179,9 +179,9 @@ def _test_model(console: Console, memory_bytes_max: int, file: Path) -> None:
 
     import msgspec
 
-    from orca.child_processes import last_line
     from orca.errors import NotAvailableError
-    from orca.model.doctor import ModelReport
+    from orca.host.child_processes import last_line
+    from orca.model.monitoring.doctor import ModelReport
     from orca.weights.runtime_packages import has_foreign_engine
 
     if importlib.util.find_spec("llama_cpp") is None:

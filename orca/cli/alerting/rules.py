@@ -7,7 +7,7 @@ from orca.cli.parser_and_dispatch import Session, argument
 
 if TYPE_CHECKING:
     from orca.cli.output.console import Console
-    from orca.model.custom_alert_rule import OwnRule, OwnRulesReply
+    from orca.model.alerts.custom_rules import OwnRule, OwnRulesReply
 
 FILE_BYTES_MAX: Final = 2**18
 
@@ -63,7 +63,7 @@ def _read(path: str) -> tuple[OwnRule, ...]:
 def _show(reply: OwnRulesReply, console: Console) -> None:
     """Print the rule table."""
     from orca.cli.output.text_layout import Column, clean
-    from orca.model.custom_alert_rule import format_metric
+    from orca.model.alerts.custom_rules import format_metric
     from orca.model.ids import display_name
     from orca.model.units import format_duration
 

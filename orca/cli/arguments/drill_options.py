@@ -3,7 +3,7 @@
 from typing import Final
 
 from orca.cli.parser_and_dispatch import option
-from orca.model.drill import TAKE_OVER
+from orca.model.backups.drill import TAKE_OVER
 
 DRILL_OPTIONS: Final = (
     option(

@@ -5,8 +5,7 @@ from contextlib import suppress
 from datetime import UTC, datetime, timedelta, timezone
 from typing import Final
 
-from orca.backup_times import format_time
-from orca.exact_time import exact_time
+from orca.messages.times import exact_time, format_time
 from orca.model.units import parse_duration_s
 
 _EXAMPLES: Final = "2h, '10 minutes ago', 14:30, 'yesterday 9am', '2026-01-31 14:30' or 2026-01-31T14:30:00Z"

@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from orca.client import NodeAddress, NodeClient
     from orca.client.contexts import Contexts, SavedContext
     from orca.commands.sso_redirect import RedirectReceiver
-    from orca.model.sso import AuthorizationReply, SignInReply
+    from orca.model.access.sso import AuthorizationReply, SignInReply
 
 
 @subcommand(
@@ -31,7 +31,7 @@ async def login_command(session: Session, address: str | None, no_open: bool, is
     from orca.cli.output.text_layout import clean
     from orca.client import Credentials, open_client
     from orca.errors import ConflictError, InvalidRequestError, OrcaError
-    from orca.model.api_token import is_session_token
+    from orca.model.access.api_token import is_session_token
     from orca.model.units import format_duration
 
     if address is not None:  # as in `docker login REGISTRY`
@@ -68,7 +68,7 @@ async def login_command(session: Session, address: str | None, no_open: bool, is
 async def logout_command(session: Session) -> None:
     """Revoke the context's session and forget it."""
     from orca.errors import NotAvailableError, NotFoundError, OrcaError, UnauthorizedError
-    from orca.model.api_token import is_session_token
+    from orca.model.access.api_token import is_session_token
 
     saved = _saved_context(session)
     if not is_session_token(saved.token):
@@ -139,7 +139,7 @@ async def _begin(saved: SavedContext, ca_file: str) -> tuple[NodeAddress, Author
     """Begin on the first node that can. The context's own search for a node needs a valid token."""
     from orca.client import Credentials, open_client, parse_address
     from orca.errors import NodeUnreachableError, NotAvailableError, OrcaError, PeerProtocolError
-    from orca.model.sso import CLI_REDIRECT_URI
+    from orca.model.access.sso import CLI_REDIRECT_URI
 
     errors: list[OrcaError] = []
     for candidate in saved.candidates:
@@ -166,7 +166,7 @@ async def _finish(
     from orca.cli.output.text_layout import clean
     from orca.client.task_scope import task_scope
     from orca.commands.sso_redirect import RedirectReceiver
-    from orca.model.sso import CLI_PORT, CLI_REDIRECT_URI, SignInRequest
+    from orca.model.access.sso import CLI_PORT, CLI_REDIRECT_URI, SignInRequest
 
     receiver = RedirectReceiver(authorization.state)
     async with task_scope() as nursery:

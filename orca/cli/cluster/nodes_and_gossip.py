@@ -13,8 +13,8 @@ from orca.cli.parser_and_dispatch import Session, argument, option, yes_option
 if TYPE_CHECKING:
     from orca.cli.output.console import Console
     from orca.client import NodeClient
-    from orca.model.member_view import GossipKeyReply, GossipReply, KeysReply, MemberView, NodesReply
-    from orca.model.token_and_ca_view import NodeRemoval
+    from orca.model.access.join_tokens_and_cas import NodeRemoval
+    from orca.model.nodes.members import GossipKeyReply, GossipReply, KeysReply, MemberView, NodesReply
 
 STATE_STYLES: Final = {
     "alive": "green",
@@ -137,7 +137,7 @@ async def warn_of_stopped_writes(client: NodeClient, node: str, console: Console
     """Print the services that would accept no writes without `node`, and how to avoid that."""
     from orca.cli.output.text_layout import clean
     from orca.errors import OrcaError
-    from orca.move_warnings import stopped_write_warnings
+    from orca.messages.move_warnings import stopped_write_warnings
 
     try:
         reply = await client.node_loss(node)
@@ -242,7 +242,7 @@ async def _show_key(session: Session) -> None:
 )
 async def _rotate_key(session: Session, key_file: str | None, allow_absent: bool) -> int:
     """Replace the key on all nodes and Serf agents."""
-    from orca.model.member_view import RotateRequest
+    from orca.model.nodes.members import RotateRequest
 
     async with session.client() as client:
         reply = await client.rotate_gossip_keys(RotateRequest(key=_read_key(key_file), allow_absent=allow_absent))
@@ -275,7 +275,7 @@ async def _resume(session: Session) -> None:
 )
 async def _send(session: Session, name: str, payload: str) -> None:
     """Send a Serf user event to all members."""
-    from orca.model.member_view import UserEventRequest
+    from orca.model.nodes.members import UserEventRequest
 
     async with session.client() as client:
         await client.send_event(UserEventRequest(name=name, payload=payload))

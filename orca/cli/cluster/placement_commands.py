@@ -11,8 +11,8 @@ if TYPE_CHECKING:
 
     from orca.cli.output.console import Console
     from orca.client import NodeClient
-    from orca.model.placement_and_drain_view import NodeCareReply, WhyReply
-    from orca.model.spec import ScheduleSpec
+    from orca.model.nodes.placement import NodeCareReply, WhyReply
+    from orca.model.spec.service import ScheduleSpec
 
 POLL_S: Final = 0.5
 STUCK_S: Final = 10.0
@@ -105,7 +105,7 @@ def show_why(reply: WhyReply, console: Console) -> None:
 async def label_command(session: Session, name: str, labels: tuple[str, ...]) -> None:
     """List or change a node's labels."""
     from orca.errors import InvalidRequestError
-    from orca.model.placement_and_drain_view import LabelRequest
+    from orca.model.nodes.placement import LabelRequest
 
     wanted: dict[str, str] = {}
     remove: list[str] = []
@@ -146,7 +146,7 @@ def _show_labels(labels: Mapping[str, str], console: Console) -> None:
 )
 async def cordon_command(session: Session, name: str, reason: str) -> None:
     """Mark a node as unschedulable."""
-    from orca.model.placement_and_drain_view import CordonRequest
+    from orca.model.nodes.placement import CordonRequest
 
     async with session.client() as client:
         reply = await client.care_for(name, "cordon", CordonRequest(reason=reason))
@@ -174,7 +174,7 @@ async def undrain_command(session: Session, name: str) -> None:
 
 
 async def _undrain(session: Session, name: str) -> None:
-    from orca.model.placement_and_drain_view import UndrainRequest
+    from orca.model.nodes.placement import UndrainRequest
 
     async with session.client() as client:
         reply = await client.care_for(name, "undrain", UndrainRequest())
@@ -227,7 +227,7 @@ async def drain_command(  # noqa: PLR0913 - one parameter per option
 
     from orca.cli.cluster.nodes_and_gossip import warn_of_stopped_writes
     from orca.cli.output.plan_text import show_dry_run
-    from orca.model.placement_and_drain_view import DrainRequest
+    from orca.model.nodes.placement import DrainRequest
 
     if is_dry_run:
         async with session.client() as client:
@@ -258,7 +258,7 @@ async def drain_command(  # noqa: PLR0913 - one parameter per option
 async def _warn_of_unreplicated_data(client: NodeClient, name: str, console: Console) -> None:
     from orca.cli.output.text_layout import clean
     from orca.errors import NotFoundError
-    from orca.move_warnings import move_warnings
+    from orca.messages.move_warnings import move_warnings
 
     try:
         node = (await client.node_care(name)).node

@@ -8,7 +8,7 @@ from orca.cli.parser_and_dispatch import Session, option, yes_option
 
 if TYPE_CHECKING:
     from orca.cli.output.console import Console
-    from orca.model.quorum_view import QuorumMember, QuorumReply
+    from orca.model.nodes.quorum import QuorumMember, QuorumReply
 
 _ROLE_STYLES: Final = {"leader": "green bold", "voter": "green", "learner": "cyan"}
 

@@ -26,7 +26,7 @@ async def rebalance_command(session: Session, is_dry: bool, is_always: bool, is_
     from orca.cli.output.text_layout import clean
     from orca.errors import InvalidRequestError
     from orca.model.ids import display_name
-    from orca.model.rebalance_view import RebalanceRequest, Rebalancing
+    from orca.model.nodes.rebalancing import RebalanceRequest, Rebalancing
 
     if is_dry + is_always + is_never > 1:
         raise InvalidRequestError("--dry-run, --always and --never are mutually exclusive")

@@ -14,7 +14,7 @@ from orca.cli.command_group import CommandGroup, non_empty
 from orca.cli.parser_and_dispatch import Session, argument, option, yes_option
 
 if TYPE_CHECKING:
-    from orca.model.sso import SsoReply
+    from orca.model.access.sso import SsoReply
 
 _PRINCIPAL: Final = argument("principal", metavar="group:NAME|email:ADDRESS", callback=non_empty)
 _CERTIFICATE: Final = re.compile(rb"-----BEGIN CERTIFICATE-----[A-Za-z0-9+/=\s]+-----END CERTIFICATE-----")
@@ -79,7 +79,7 @@ async def _set(session: Session, is_dry_run: bool, is_confirmed: bool, **options
 
     from orca.client.sso import SsoCalls
     from orca.errors import InvalidRequestError
-    from orca.model.sso import SsoSettings, SsoSettingsRequest
+    from orca.model.access.sso import SsoSettings, SsoSettingsRequest
 
     given = _given_settings(options)
     keeps_secret = not any(options[name] for name in ("issuer", "client_id", "new_secret", "public_client"))
@@ -136,9 +136,9 @@ async def _allow(session: Session, principal: str, role: str, projects: tuple[st
     This replaces its earlier rule. Users whose rights change have to sign in again.
     """
     from orca.client.sso import SsoCalls
+    from orca.model.access.roles_and_ca_states import ApiRole
+    from orca.model.access.sso import SsoRule
     from orca.model.ids import ProjectName
-    from orca.model.roles_and_ca_states import ApiRole
-    from orca.model.sso import SsoRule
 
     rule = SsoRule(principal=principal, role=ApiRole(role), projects=tuple(map(ProjectName, projects)))
     text = f"{principal} may sign in as {role} of {', '.join(projects) or 'all projects'}"

@@ -11,7 +11,7 @@ from orca.cli.parser_and_dispatch import Session, argument, option, subcommand, 
 
 if TYPE_CHECKING:
     from orca.cli.output.console import Console
-    from orca.model.token_and_ca_view import AuthoritiesReply, TokenReply, TokensReply
+    from orca.model.access.join_tokens_and_cas import AuthoritiesReply, TokenReply, TokensReply
 
 API_ROLES: Final = ("admin", "deployer", "viewer")
 _JOIN_ONLY: Final = ("uses", "note")
@@ -133,8 +133,8 @@ def _option_of(name: str) -> str:
 
 
 def _request(options: dict[str, Any]) -> Any:
-    from orca.model.roles_and_ca_states import NodeRole
-    from orca.model.token_and_ca_view import CreateTokenRequest
+    from orca.model.access.join_tokens_and_cas import CreateTokenRequest
+    from orca.model.access.roles_and_ca_states import NodeRole
 
     fields: dict[str, Any] = {name: options[name] for name in ("uses", "note", "ttl_s") if options[name] is not None}
     if options["role"] is not None:
@@ -311,8 +311,8 @@ async def create_api_token(
 ) -> None:
     """Create an API token and print it. It cannot be retrieved later."""
     from orca.commands import api_token_create_and_find
+    from orca.model.access.roles_and_ca_states import ApiRole
     from orca.model.ids import ProjectName
-    from orca.model.roles_and_ca_states import ApiRole
 
     console = session.console
     async with session.client() as client:

@@ -7,8 +7,8 @@ from orca.cli.parser_and_dispatch import Session, argument, subcommand
 
 if TYPE_CHECKING:
     from orca.cli.output.console import Console
-    from orca.model.disk_usage import DiskReply
     from orca.model.ids import NodeId
+    from orca.model.nodes.disk_usage import DiskReply
 
 
 @subcommand(

@@ -14,8 +14,8 @@ if TYPE_CHECKING:
 
     from orca.cli.output.console import Console
     from orca.client import NodeClient
-    from orca.model.backup import SavedVolumeView
-    from orca.model.volume_view import VolumeChangeReply, VolumeMoveView, VolumeView
+    from orca.model.backups.views import SavedVolumeView
+    from orca.model.volumes.views import VolumeChangeReply, VolumeMoveView, VolumeView
 
 TIMEOUT_S: Final = 24 * 3600.0
 REMOVAL_TIMEOUT_S: Final = 60.0
@@ -244,7 +244,7 @@ async def _remove(client: NodeClient, console: Console, volume: VolumeView, valu
 
 
 async def _move(client: NodeClient, console: Console, volume: VolumeView, values: dict[str, Any]) -> int:
-    from orca.model.volume_view import MoveRequest, VolumeRequest
+    from orca.model.volumes.views import MoveRequest, VolumeRequest
 
     calls = client.about_volumes
     if values["cancel"]:
@@ -255,7 +255,7 @@ async def _move(client: NodeClient, console: Console, volume: VolumeView, values
 
 
 async def _promote(client: NodeClient, console: Console, volume: VolumeView, values: dict[str, Any]) -> int:
-    from orca.model.volume_view import VolumeRequest
+    from orca.model.volumes.views import VolumeRequest
 
     request = VolumeRequest(source=values["from"])
     return await _follow(
@@ -269,7 +269,7 @@ async def _follow(client: NodeClient, console: Console, reply: VolumeChangeReply
     from orca.cli.output.volumes import outcome_lines, progress_text
     from orca.commands.volumes import wait_for_move
     from orca.errors import OrcaError
-    from orca.model.volume_view import MovePhase
+    from orca.model.volumes.views import MovePhase
 
     shown = [""]
 
@@ -308,7 +308,7 @@ async def _standby(client: NodeClient, console: Console, volume: VolumeView, val
     from orca.commands.volumes import CLEANUP_S, is_cleaned_up, wait_for_volume
     from orca.errors import OrcaError
     from orca.model.units import format_duration
-    from orca.model.volume_view import StandbyRequest, VolumeRequest
+    from orca.model.volumes.views import StandbyRequest, VolumeRequest
 
     calls, source = client.about_volumes, values["from"]
     if values["off"]:

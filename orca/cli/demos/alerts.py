@@ -14,7 +14,7 @@ from orca.cli.parser_and_dispatch import first_error
 
 if TYPE_CHECKING:
     from orca.client import NodeClient
-    from orca.model.alert import AlertView
+    from orca.model.alerts.views import AlertView
 
 ALERT_S_MAX: Final = 90.0
 _SUMMARY_TIMEOUT_S: Final = 330.0

@@ -18,9 +18,9 @@ from orca.errors import NotAvailableError, OrcaError
 
 if TYPE_CHECKING:
     from orca.client import NodeClient
-    from orca.model.core_api_view import ServiceView, StatusReply
     from orca.model.ids import NodeId
-    from orca.model.member_view import NodesReply
+    from orca.model.nodes.members import NodesReply
+    from orca.model.services.views import ServiceView, StatusReply
 
 SERVICE: Final = "hello"
 HOST: Final = "hello.example"
@@ -123,7 +123,7 @@ class DemoCluster:
     async def _form(self) -> None:
         """Create the cluster and join the other nodes."""
         from orca.client import open_client
-        from orca.model.token_and_ca_view import CreateTokenRequest
+        from orca.model.access.join_tokens_and_cas import CreateTokenRequest
 
         founder, *others = self.nodes
         self.say(f"Starting {founder.name}: orca up", "bold")
@@ -153,7 +153,7 @@ class DemoCluster:
     async def _wait_for_voters(self, began: float) -> None:
         """Wait until the Raft group has all its voters. Until then, losing the first node loses the quorum."""
         from orca.client import open_client
-        from orca.model.quorum_view import QuorumRole
+        from orca.model.nodes.quorum import QuorumRole
 
         voting: list[str] = []
 

@@ -17,7 +17,7 @@ from orca.cli.demos.ports import free_port
 from orca.client import NodeAddress, open_client
 from orca.errors import NodeUnreachableError, NotAvailableError, OrcaError, PeerProtocolError
 from orca.http import Connect, HttpClient, HttpReply, tcp_connector
-from orca.model.image_reference import HOLD_REGISTRY
+from orca.model.images.references import HOLD_REGISTRY
 
 UP_S_MAX: Final = 180.0
 """The first start after an installation may compile every module, which takes over 30 s on a slow or busy machine.

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from orca.cli.demos.node import DemoNode
     from orca.cli.output.console import Console
     from orca.client import NodeClient
-    from orca.model.core_api_view import AllocationView, ServiceView, StatusReply
+    from orca.model.services.views import AllocationView, ServiceView, StatusReply
 
 WASM_SERVICE: Final = "hello"
 WASM_PATH: Final = "/hello"
@@ -223,7 +223,7 @@ class Demo:
     def _cleanup_command(self) -> str:
         """Return a shell command that removes everything the demo created. It requires ORCA_NODE to be set."""
         from orca.cli.demos.node import removal_command
-        from orca.model.image_reference import HOLD_REGISTRY
+        from orca.model.images.references import HOLD_REGISTRY
 
         has_container = f"{CONTAINER_HOST}/" in self.result.get("answers", {})
         names = f"{WASM_SERVICE} {CONTAINER_SERVICE}" if has_container else WASM_SERVICE

@@ -13,7 +13,7 @@ from orca.cli.demos.node import DemoNode, proxy_get
 from orca.cli.demos.steps import HEAL_S_MAX, Demo
 from orca.client.tls import HandshakeError, tls_connector
 from orca.errors import NodeUnreachableError, NotAvailableError
-from orca.host_trust import client_context
+from orca.host.host_trust import client_context
 from orca.http import tcp_connector
 
 HOST: Final = "hello.internal"

@@ -7,7 +7,7 @@ from orca.cli.parser_and_dispatch import Session, argument, option
 
 if TYPE_CHECKING:
     from orca.cli.output.console import Console
-    from orca.model.certificate_view import CertificatesReply, CertificateView
+    from orca.model.ingress.certificates import CertificatesReply, CertificateView
 
 PUBLIC: Final = "https://acme-v02.api.letsencrypt.org/directory"
 STAGING: Final = "https://acme-staging-v02.api.letsencrypt.org/directory"
@@ -59,7 +59,7 @@ async def _use(session: Session, contacts: tuple[str, ...], agree: bool, staging
     import trio
 
     from orca.errors import InvalidRequestError
-    from orca.model.certificate_view import UseIssuerRequest
+    from orca.model.ingress.certificates import UseIssuerRequest
 
     if staging and values["directory"]:
         raise InvalidRequestError(
@@ -80,7 +80,7 @@ async def _use(session: Session, contacts: tuple[str, ...], agree: bool, staging
 @certs_command.subcommand("off", examples=["orca certs off"])
 async def _off(session: Session) -> None:
     """Stop ordering and renewing certificates."""
-    from orca.model.certificate_view import UseIssuerRequest
+    from orca.model.ingress.certificates import UseIssuerRequest
 
     async with session.client() as client:
         reply = await client.use_issuer(UseIssuerRequest(directory=""))

@@ -11,7 +11,7 @@ from orca.cli.parser_and_dispatch import Session, argument, option
 
 if TYPE_CHECKING:
     from orca.cli.output.console import Console
-    from orca.model.public_address import PublicAddressReply, ZoneRequest
+    from orca.model.ingress.public_address import PublicAddressReply, ZoneRequest
 
 _PROVIDERS: Final = "cloudflare, hetzner, rfc2136 or route53"
 _ZONE: Final = argument("zone", callback=non_empty)
@@ -113,7 +113,7 @@ async def _zone_request(options: dict[str, Any]) -> ZoneRequest:
     import trio
 
     from orca.errors import InvalidRequestError
-    from orca.model.public_address import DnsAccount, DnsProvider, ZoneRequest
+    from orca.model.ingress.public_address import DnsAccount, DnsProvider, ZoneRequest
 
     try:
         provider = DnsProvider(options["provider"])

@@ -10,7 +10,7 @@ if TYPE_CHECKING:
     from orca.cli.output.console import Console
     from orca.cli.output.text_layout import Cell
     from orca.commands.change_outcome import ChangeOutcome
-    from orca.model.route_view import RouteCopyView, RoutesReply, RouteView
+    from orca.model.ingress.routes import RouteCopyView, RoutesReply, RouteView
 
 
 @subcommand(

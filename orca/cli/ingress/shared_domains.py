@@ -8,7 +8,7 @@ from orca.cli.parser_and_dispatch import Session, argument, option
 
 if TYPE_CHECKING:
     from orca.cli.output.console import Console
-    from orca.model.domains import DashboardDomainReply, SharedDomainsReply
+    from orca.model.ingress.domains import DashboardDomainReply, SharedDomainsReply
 
 _DOMAIN: Final = argument("domain", callback=non_empty)
 
@@ -95,7 +95,7 @@ async def _dashboard(session: Session, domain: str | None, off: bool) -> None:
 
 
 def _show_dashboard(reply: DashboardDomainReply, console: Console) -> None:
-    from orca.model.ingress import why_not_public
+    from orca.model.spec.ingress import why_not_public
 
     if reply.domain is None:
         console.result(reply, "the dashboard has no domain; give it one with `orca domain dashboard DOMAIN`")

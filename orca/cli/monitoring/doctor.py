@@ -9,8 +9,8 @@ from orca.cli.parser_and_dispatch import Session, argument, option, subcommand
 if TYPE_CHECKING:
     from orca.cli.output.console import Console
     from orca.cli.output.text_layout import Cell
-    from orca.model.doctor import DoctorReply, Finding, NodeExamination
     from orca.model.ids import NodeId
+    from orca.model.monitoring.doctor import DoctorReply, Finding, NodeExamination
 
 LINKS_MAX: Final = 60
 """With more links than this, only broken ones are shown."""
@@ -36,7 +36,7 @@ EXIT_FOUND: Final = 1
 )
 async def doctor_command(session: Session, lost: str | None, predicts_loss: bool, shows_links: bool) -> int:
     """Diagnose the cluster."""
-    from orca.model.event import Severity
+    from orca.model.events import Severity
 
     if lost is not None and not predicts_loss:
         raise click.UsageError("NODE needs --if-lost; without it, `orca doctor` checks all nodes")
@@ -74,7 +74,7 @@ async def _with_outside_view(session: Session, reply: DoctorReply) -> DoctorRepl
 
 async def _predict_loss(session: Session, node: str) -> int:
     from orca.cli.monitoring.node_loss_output import show_losses
-    from orca.model.event import Severity
+    from orca.model.events import Severity
 
     async with session.client() as client:
         reply = await client.node_loss(node)
@@ -88,7 +88,7 @@ async def _predict_loss(session: Session, node: str) -> int:
 def show(reply: DoctorReply, console: Console, *, shows_links: bool = False) -> None:
     """Print nodes, links, findings with their fixes, and the fault tolerance outlook."""
     from orca.cli.output.text_layout import Cell, Column, clean
-    from orca.model.event import Severity
+    from orca.model.events import Severity
 
     _show_nodes(reply, console)
     rows = _link_rows(reply.nodes)
@@ -188,7 +188,7 @@ def _show_nodes(reply: DoctorReply, console: Console) -> None:
 
 def _link_rows(nodes: tuple[NodeExamination, ...]) -> list[list[Cell | str]]:
     from orca.cli.output.text_layout import Cell, clean
-    from orca.model.doctor import LinkKind, PathKind
+    from orca.model.monitoring.doctor import LinkKind, PathKind
 
     names = {one.node: clean(one.name) for one in nodes}
     rows: list[list[Cell | str]] = []

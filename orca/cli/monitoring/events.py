@@ -10,8 +10,8 @@ from orca.cli.parser_and_dispatch import Session, argument, option, subcommand
 from orca.cli.replicas.logs import since_ms_of
 
 if TYPE_CHECKING:
-    from orca.model.core_api_view import NodeSilence
-    from orca.model.event import NodeEvent
+    from orca.model.events import NodeEvent
+    from orca.model.observation import NodeSilence
 
 
 @subcommand(

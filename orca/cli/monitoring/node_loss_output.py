@@ -4,8 +4,8 @@ from typing import Final
 
 from orca.cli.output.console import Console
 from orca.cli.output.text_layout import clean
-from orca.model.event import Severity
-from orca.model.node_loss_view import NodeLossReply
+from orca.model.events import Severity
+from orca.model.nodes.loss import NodeLossReply
 
 _STYLES: Final = {Severity.ERROR: "red", Severity.WARNING: "yellow", Severity.INFO: "dim"}
 

@@ -13,8 +13,9 @@ from orca.cli.output.text_layout import clean
 from orca.commands.inspection import Resource
 from orca.commands.name_resolution import OneReplica, WholeService
 from orca.commands.ps import replicas_of
-from orca.model.core_api_view import NodeView, Observation, ServiceView, StatusReply
 from orca.model.ids import display_name
+from orca.model.observation import Observation
+from orca.model.services.views import NodeView, ServiceView, StatusReply
 from orca.model.units import WallMs, format_duration
 from orca.specs.cron_schedule import next_after
 

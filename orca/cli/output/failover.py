@@ -3,16 +3,16 @@
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final
 
-from orca.backup_times import format_time
 from orca.cli.output.text_layout import clean, wrap
-from orca.model.conditions import failover_remarks
-from orca.model.failover import DEFAULT_SNAPSHOT_EVERY_S
-from orca.model.failover_view import WAIT_MINUTES, FailoverState, FailoverView, OutputWaitView
+from orca.messages.failover import lag_text
+from orca.messages.times import format_time
+from orca.model.failover.protection import ProtectionLevel
+from orca.model.failover.settings import DEFAULT_SNAPSHOT_EVERY_S
+from orca.model.failover.views import WAIT_MINUTES, FailoverState, FailoverView, OutputWaitView
 from orca.model.ids import display_name
-from orca.model.protection import ProtectionLevel
+from orca.model.services.conditions import failover_remarks
 from orca.model.units import format_bytes, format_duration
 from orca.model.wording import Tone
-from orca.project_texts import lag_text
 
 if TYPE_CHECKING:
     from orca.cli.output.console import Console
@@ -104,7 +104,7 @@ def show_failover(views: Iterable[FailoverView], now_ms: int, console: Console) 
         for remark in view.remarks or failover_remarks(view):
             _print(f"! {view.project}: {remark.text}", "red" if remark.tone is Tone.BAD else "yellow", console)
         if (last := view.takeover) is not None and not last.is_planned and now_ms - last.at_ms < TAKEOVER_SHOWN_MS:
-            from orca.takeover_window import describe_window  # `orca status` must start fast
+            from orca.messages.takeover_window import describe_window  # `orca status` must start fast
 
             age = format_duration(max(1, (now_ms - last.at_ms) // 1000))
             text = f"{view.project}: {view.owner_name} took over from {last.source} {age} ago; {describe_window(last)}"

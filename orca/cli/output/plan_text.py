@@ -2,7 +2,7 @@
 
 from orca.cli.output.console import Console
 from orca.cli.output.text_layout import Column, clean
-from orca.model.project_view import ActionPlan
+from orca.model.projects.views import ActionPlan
 from orca.model.wording import PlanText
 
 

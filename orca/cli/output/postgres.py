@@ -3,9 +3,9 @@
 from collections.abc import Iterator
 
 from orca.cli.output.text_layout import clean
+from orca.messages.move_warnings import unreplicated_text
 from orca.model.postgres import PostgresMemberView, PostgresRole, PostgresView
 from orca.model.units import format_bytes
-from orca.move_warnings import unreplicated_text
 
 
 def role_text(view: PostgresView, member: PostgresMemberView) -> str:

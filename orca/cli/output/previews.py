@@ -4,8 +4,8 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 from orca.cli.output.text_layout import clean, wrap
-from orca.model.preview import CopyView
-from orca.project_texts import preview_text
+from orca.messages.previews import preview_text
+from orca.model.previews import CopyView
 
 if TYPE_CHECKING:
     from orca.cli.output.console import Console

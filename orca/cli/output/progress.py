@@ -22,17 +22,18 @@ from orca.commands.progress import (
     Waiting,
 )
 from orca.commands.rollout_tracker import GoalKind, ReplicaChanged, ServiceProgress, replica_change
-from orca.model.allocation import Phase
-from orca.model.core_api_view import ChangeAction, RolloutState, ServiceChange
+from orca.model.deploys.requests import ChangeAction, ServiceChange
 from orca.model.ids import display_name
+from orca.model.replicas.allocation import Phase
+from orca.model.services.views import RolloutState
 from orca.model.units import format_bytes, format_duration
 
 if TYPE_CHECKING:
     from orca.cli.output.console import Console
     from orca.commands.change_outcome import ChangeOutcome
     from orca.commands.rollout_waiter import WaitOutcome
-    from orca.model.allocation import PrepareProgress
-    from orca.model.core_api_view import ServiceView
+    from orca.model.replicas.allocation import PrepareProgress
+    from orca.model.services.views import ServiceView
 
 BAR_CELLS: Final = 20
 SPINNER: Final = "⠋⠙⠹⠸⠼⠴⠦⠧⠇⠏"

@@ -10,37 +10,30 @@ from orca.cli.output.previews import show_previews
 from orca.cli.output.text_layout import Cell, Column, clean, cut, fits, wrap
 from orca.commands.name_resolution import current_replicas, slot_name
 from orca.commands.ps import Degraded, ReplicaList, degraded_of
-from orca.model.allocation import DesiredStatus, Health, Phase
-from orca.model.conditions import service_condition
-from orca.model.core_api_view import RolloutState
-from orca.model.drill import DRILL_SUMMARY
-from orca.model.event import Severity
-from orca.model.failure_hints import split_hint
+from orca.model.backups.drill import DRILL_SUMMARY
+from orca.model.events import Severity
 from orca.model.ids import display_name
-from orca.model.image_pin import short_digest
-from orca.model.node import NodeAvailability
+from orca.model.images.pins import short_digest
+from orca.model.nodes.facts import NodeAvailability
+from orca.model.replicas.allocation import DesiredStatus, Health, Phase
+from orca.model.replicas.failure_hints import split_hint
+from orca.model.services.conditions import service_condition
+from orca.model.services.views import RolloutState
 from orca.model.units import format_bytes, format_cpu, format_duration
 from orca.model.wording import Tone
 
 if TYPE_CHECKING:
     from orca.cli.output.console import Console
     from orca.commands.version import Versions
-    from orca.model.core_api_view import (
-        AllocationView,
-        HistoryReply,
-        IngressView,
-        NodeSilence,
-        NodeView,
-        Observation,
-        ServiceView,
-        StatsReply,
-        StatusReply,
-    )
-    from orca.model.event import NodeEvent
-    from orca.model.gpu import GpuFacts
-    from orca.model.lock_and_lease_view import LockView
+    from orca.model.deploys.requests import HistoryReply
+    from orca.model.events import NodeEvent
+    from orca.model.monitoring.views import StatsReply
+    from orca.model.observation import NodeSilence, Observation
     from orca.model.postgres import PostgresView
-    from orca.model.spec import RouteSpec
+    from orca.model.services.locks_and_leases import LockView
+    from orca.model.services.views import AllocationView, IngressView, NodeView, ServiceView, StatusReply
+    from orca.model.spec.gpu import GpuFacts
+    from orca.model.spec.service import RouteSpec
 
 WHY_LINES_MAX: Final = 3
 STALE_MS: Final = 10_000

@@ -7,7 +7,7 @@ if TYPE_CHECKING:
     from orca.cli.output.console import Console
     from orca.cli.output.text_layout import Cell
     from orca.commands.stats import SeriesKind
-    from orca.model.timeseries import SeriesPoint, SeriesReply, SeriesView
+    from orca.model.monitoring.timeseries import SeriesPoint, SeriesReply, SeriesView
 
 BARS: Final = "▁▂▃▄▅▆▇█"
 WIDTH: Final = 20

@@ -5,7 +5,7 @@ from typing import Final
 from orca.cli.output.console import Console
 from orca.cli.output.response_tables import age
 from orca.cli.output.text_layout import Column, clean
-from orca.model.sso import CredentialKind, SsoCredential, SsoReply, SsoSettings, redirect_uris_of
+from orca.model.access.sso import CredentialKind, SsoCredential, SsoReply, SsoSettings, redirect_uris_of
 from orca.model.units import format_duration
 
 _NOUNS: Final = {

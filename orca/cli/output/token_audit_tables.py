@@ -7,7 +7,7 @@ from orca.cli.output.text_layout import Cell, Column, clean
 
 if TYPE_CHECKING:
     from orca.cli.output.console import Console
-    from orca.model.token_audit_view import ApiTokensReply, AuditReply
+    from orca.model.access.api_tokens_and_audit import ApiTokensReply, AuditReply
 
 
 def api_tokens(reply: ApiTokensReply, console: Console) -> None:

@@ -7,10 +7,10 @@ from orca.cli.output.console import Console
 from orca.cli.output.failover import show_failover, standbys_text
 from orca.cli.output.response_tables import age
 from orca.cli.output.text_layout import Cell, Column, clean
-from orca.model.backup import SavedVolumeView
+from orca.model.backups.views import SavedVolumeView
 from orca.model.ids import display_name
 from orca.model.units import format_bytes, format_duration
-from orca.model.volume_view import (
+from orca.model.volumes.views import (
     MovePhase,
     StandbyView,
     VolumeMoveView,

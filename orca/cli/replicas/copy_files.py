@@ -45,14 +45,14 @@ async def cp_command(
     """Copy files to or from a replica, or from a snapshot or backup."""
     import sys
 
-    from orca.cli.data.earlier_files import copy_earlier
+    from orca.cli.data.restores.earlier_files import copy_earlier
     from orca.cli.output.text_layout import clean
     from orca.client.volumes import TRANSFER_TIMEOUT_S
     from orca.commands.copy.paths import split_location
     from orca.commands.copy.transfer import Transfer
     from orca.commands.name_resolution import resolve_replica, slot_name
     from orca.errors import InvalidRequestError
-    from orca.model.spec import RuntimeKind
+    from orca.model.spec.service import RuntimeKind
     from orca.model.units import format_bytes
 
     console = session.console

@@ -9,10 +9,11 @@ from orca.commands.ambiguous_names import narrow
 from orca.commands.logs import read_logs
 from orca.commands.name_resolution import OneReplica, is_id_prefix, named_project, resolve_target, split_slot
 from orca.errors import AmbiguousNameError, InvalidRequestError, NotFoundError, OrcaError
-from orca.model.allocation import DesiredStatus
-from orca.model.core_api_view import LogRecord, ServiceView
 from orca.model.ids import DEFAULT_PROJECT, AllocationId, ProjectName, ServiceId, split_service_id
-from orca.model.run_names import owner_of
+from orca.model.monitoring.views import LogRecord
+from orca.model.replicas.allocation import DesiredStatus
+from orca.model.services.run_names import owner_of
+from orca.model.services.views import ServiceView
 from orca.model.units import WallMs
 
 

@@ -10,7 +10,7 @@ from orca.cli.parser_and_dispatch import Session, argument, option, subcommand
 
 if TYPE_CHECKING:
     from orca.cli.replicas.log_search import LogRequest
-    from orca.model.core_api_view import LogRecord
+    from orca.model.monitoring.views import LogRecord
     from orca.model.units import WallMs
 
 PREFIX_STYLES: Final = ("cyan", "yellow", "green", "magenta", "blue")

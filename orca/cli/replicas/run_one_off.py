@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from orca.cli.output.console import Console
     from orca.client import NodeClient
     from orca.commands.run_one_off import RunOptions
-    from orca.model.spec import ServiceSpec
+    from orca.model.spec.service import ServiceSpec
 
 
 @subcommand(
@@ -99,7 +99,7 @@ async def _run_attached(
     )
     from orca.commands.attached_run import run_attached
     from orca.errors import InvalidRequestError
-    from orca.model.spec import RuntimeKind
+    from orca.model.spec.service import RuntimeKind
 
     is_wasm = spec.runtime is RuntimeKind.WASM
     if is_wasm and wants_tty:
@@ -127,7 +127,7 @@ def _options(values: dict[str, Any]) -> RunOptions:
     from orca.commands.run_one_off import RunOptions
     from orca.errors import InvalidRequestError
     from orca.model.ids import DEFAULT_PROJECT, ProjectName
-    from orca.model.spec import Resources
+    from orca.model.spec.service import Resources
     from orca.model.units import parse_bytes, parse_cpu
 
     try:

@@ -6,8 +6,8 @@ from typing import NamedTuple
 
 from orca.client.ssh import SshDestination
 from orca.errors import InvalidRequestError, NotAvailableError, Problem
-from orca.model.firewall import Firewall, opening_advice
-from orca.model.ingress_facts import host_address
+from orca.model.network.firewall import Firewall, opening_advice
+from orca.model.nodes.ingress_facts import host_address
 
 
 class Probe(NamedTuple):

@@ -4,8 +4,7 @@ import time
 from dataclasses import dataclass, field
 from typing import Final
 
-from orca.backup.recovery_key import repository_access
-from orca.backup_times import format_time
+from orca.backups.recovery_key import repository_access
 from orca.cli.arguments.recovery_key_input import KEY_ENV, read_recovery_key
 from orca.cli.confirmation import agrees, can_ask
 from orca.cli.output.console import Console
@@ -14,8 +13,9 @@ from orca.cli.servers.connection import Connection, HostStepError
 from orca.cli.servers.hosts import ask_node
 from orca.cli.servers.remote import daemon, enrollment
 from orca.errors import ConflictError, NotAvailableError
-from orca.model.backup_repository import RepositoryReply
-from orca.model.drill import TAKE_OVER, TAKE_OVER_HINT, take_over_question
+from orca.messages.times import format_time
+from orca.model.backups.drill import TAKE_OVER, TAKE_OVER_HINT, take_over_question
+from orca.model.backups.repository import RepositoryReply
 
 _POLL_S: Final = 1.0
 

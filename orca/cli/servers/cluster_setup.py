@@ -24,11 +24,11 @@ from orca.cli.servers.remote.daemon import NodeState
 from orca.cli.servers.rolling_upgrade import DROP_INS
 from orca.config import NodeConfig
 from orca.errors import ConflictError, NotAvailableError
-from orca.model.core_api_view import StatusReply
-from orca.model.member_view import MemberState
-from orca.model.node import NodeAvailability
-from orca.model.placement_and_drain_view import NodeCareReply
-from orca.model.quorum_view import QuorumReply
+from orca.model.nodes.facts import NodeAvailability
+from orca.model.nodes.members import MemberState
+from orca.model.nodes.placement import NodeCareReply
+from orca.model.nodes.quorum import QuorumReply
+from orca.model.services.views import StatusReply
 from orca.release import check_node_release
 from orca.version import VERSION
 

@@ -34,8 +34,8 @@ from orca.errors import (
     NodeUnreachableError,
     NotFoundError,
 )
-from orca.model.core_api_view import StatusReply
-from orca.model.quorum_view import QuorumReply
+from orca.model.nodes.quorum import QuorumReply
+from orca.model.services.views import StatusReply
 
 
 class HostOptions(NamedTuple):

@@ -8,8 +8,8 @@ from orca.cli.servers.connection import Connection, HostStepError
 from orca.cli.servers.hosts import ask_node
 from orca.commands.host_check import unreachable_ports
 from orca.errors import NotAvailableError, Problem
-from orca.model.doctor import DoctorReply
-from orca.model.event import Severity
+from orca.model.events import Severity
+from orca.model.monitoring.doctor import DoctorReply
 
 
 def check_hosts(console: Console, member: Connection, hosts: Mapping[str, Connection]) -> None:

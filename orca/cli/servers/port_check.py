@@ -10,7 +10,7 @@ from orca.cli.servers.connection import Connection, HostStepError
 from orca.cli.servers.hosts import on_each
 from orca.cli.servers.remote import ports
 from orca.config import HTTP_FALLBACK_PORT, HTTP_PORT, HTTPS_PORT, NodeConfig
-from orca.model.firewall import Firewall
+from orca.model.network.firewall import Firewall
 
 
 def cluster_ports(config: NodeConfig, *, is_running: bool) -> list[str]:

@@ -2,9 +2,9 @@
 
 from typing import Final, NamedTuple
 
-from orca.btrfs_advice import kernel_advice, programs_advice
-from orca.buildx_install import DEBIAN_12_COMMAND
 from orca.errors import InvalidRequestError
+from orca.messages.btrfs_advice import kernel_advice, programs_advice
+from orca.messages.buildx_install import DEBIAN_12_COMMAND
 
 _DOCKER_PACKAGES: Final = {
     "debian 12": ("docker.io", "apparmor", "ca-certificates"),

@@ -5,10 +5,10 @@ from collections.abc import Collection, Mapping
 from orca.cli.servers.remote.daemon import NodeState
 from orca.cli.servers.upgrade_plan import DOWN_HINT
 from orca.errors import ConflictError, NotAvailableError
-from orca.model.core_api_view import StatusReply
-from orca.model.node import NodeAvailability, NodeFacts
-from orca.model.node_loss_view import LossTopic, NodeLoss
+from orca.model.nodes.facts import NodeAvailability, NodeFacts
+from orca.model.nodes.loss import LossTopic, NodeLoss
 from orca.model.postgres import PostgresRole
+from orca.model.services.views import StatusReply
 from orca.release import check_node_release
 
 

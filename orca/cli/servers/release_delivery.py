@@ -18,7 +18,7 @@ from orca.cli.servers.prerequisites import check_platform
 from orca.cli.servers.remote.daemon import RELEASES
 from orca.cli.servers.remote.programs import last_lines
 from orca.cli.servers.remote.releases import python_of
-from orca.model.allocation import PrepareProgress
+from orca.model.replicas.allocation import PrepareProgress
 from orca.model.units import format_bytes
 
 UNPACKED_BYTES_MAX: Final = 400 * 2**20

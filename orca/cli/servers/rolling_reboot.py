@@ -24,10 +24,10 @@ from orca.cli.servers.remote import power
 from orca.cli.servers.remote.daemon import NodeState
 from orca.cli.servers.upgrade_plan import quorum_risk, service_regression
 from orca.errors import ForbiddenError, NodeUnreachableError, NotAvailableError, OrcaError
-from orca.model.core_api_view import NodeView, StatusReply
-from orca.model.node_loss_view import NodeLoss, NodeLossReply
-from orca.model.quorum_view import QuorumReply
-from orca.move_warnings import move_warnings
+from orca.messages.move_warnings import move_warnings
+from orca.model.nodes.loss import NodeLoss, NodeLossReply
+from orca.model.nodes.quorum import QuorumReply
+from orca.model.services.views import NodeView, StatusReply
 
 _CHECK_S: Final = 10.0
 """Time for a passing problem to end before the first reboot."""

@@ -23,8 +23,8 @@ from orca.cli.servers.upgrade_plan import (
 from orca.cli.systemd.needrestart import exemption_path, exemption_text
 from orca.cli.systemd.unit_file import DROP_IN_NAME, SYSTEM_SLICE_DROP_IN, SYSTEM_UNIT_DROP_IN
 from orca.errors import InvalidRequestError, NotAvailableError
-from orca.model.core_api_view import StatusReply
-from orca.model.quorum_view import QuorumReply
+from orca.model.nodes.quorum import QuorumReply
+from orca.model.services.views import StatusReply
 from orca.version import VERSION
 
 DROP_INS: Final = (DROP_IN_NAME, SYSTEM_UNIT_DROP_IN, SYSTEM_SLICE_DROP_IN)

@@ -5,9 +5,9 @@ from typing import Final
 
 from orca.cli.servers.remote.daemon import NodeState
 from orca.errors import ConflictError, InvalidRequestError, NotAvailableError
-from orca.model.core_api_view import StatusReply
-from orca.model.member_view import MemberState
-from orca.model.quorum_view import QuorumReply, QuorumRole
+from orca.model.nodes.members import MemberState
+from orca.model.nodes.quorum import QuorumReply, QuorumRole
+from orca.model.services.views import StatusReply
 from orca.release import check_node_release, is_too_old, version_numbers
 
 DOWN_HINT: Final = "bring every node back, or remove a lost one with `orca nodes rm`; then repeat the command"

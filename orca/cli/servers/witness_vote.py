@@ -5,7 +5,7 @@ from collections.abc import Callable
 from typing import Final
 
 from orca.errors import NotAvailableError
-from orca.model.quorum_view import QuorumReply, QuorumRole
+from orca.model.nodes.quorum import QuorumReply, QuorumRole
 
 _CHOICE_S: Final = 15.0
 """For the leader to notice the new node and decide that it needs more voters."""

@@ -10,9 +10,9 @@ from functools import cache
 from pathlib import Path
 from typing import Final
 
+from orca.git.tracked_files import TrackedFiles
 from orca.specs.env_file import decode_env
 from orca.specs.stored_variables import Checkout
-from orca.tracked_files import TrackedFiles
 
 _GIT_TIMEOUT_S: Final = 20.0
 _MARKER: Final = "orca-checkout"

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from orca.client import NodeClient
     from orca.commands.change_outcome import ChangeOutcome
     from orca.commands.progress import Report
-    from orca.model.preview import CopyRequest
+    from orca.model.previews import CopyRequest
     from orca.model.updates.progress import RehearsalRequest
 
 EXIT_CHANGES: Final = 10
@@ -76,7 +76,7 @@ def _file_options() -> tuple[click.Parameter, ...]:
 
 def _budget_bytes(text: str) -> int:
     from orca.errors import InvalidRequestError
-    from orca.model.preview import BUDGET_BYTES_MIN
+    from orca.model.previews import BUDGET_BYTES_MIN
     from orca.model.units import parse_bytes
 
     try:
@@ -91,7 +91,7 @@ def _budget_bytes(text: str) -> int:
 def _preview_request(values: dict[str, Any]) -> CopyRequest | None:
     from orca.errors import InvalidRequestError
     from orca.model.ids import ProjectName
-    from orca.model.preview import LIFETIME_S_MAX, Allowance, CopyRequest
+    from orca.model.previews import LIFETIME_S_MAX, Allowance, CopyRequest
 
     source, expires_s = values["data_from"], values["expires_s"]
     if values.get("rehearse") and source is None and values["data_at_ms"] is None and expires_s is None:

@@ -20,11 +20,11 @@ from orca.commands.deploy import DeployInput, DeployOptions, deploy_services
 from orca.commands.own_files import check_nothing_is_missing, digest_of_files, own_files
 from orca.commands.progress import Accepted, BuildStarted, Progress, Report
 from orca.commands.project_directories import Upload
-from orca.commit_outcome import CommitOutcome
 from orca.errors import InvalidRequestError
-from orca.git_checkout import MissingContent
+from orca.git.commit_outcome import CommitOutcome
+from orca.git.git_checkout import MissingContent
 from orca.model.ids import ProjectName, display_name
-from orca.model.spec import MountKind
+from orca.model.spec.service import MountKind
 from orca.specs.file_loader import ComposeOptions
 from orca.specs.local_files import check_inside
 

@@ -16,14 +16,14 @@ from orca.client import NodeClient
 from orca.commands.deploy import DeployInput
 from orca.commands.project_directories import LocalSources, Upload, with_project_directories
 from orca.errors import ConflictError, InvalidSpecError, OrcaError
+from orca.git.tracked_files import TrackedFiles
 from orca.model.ids import ProjectName, ServiceId, display_name, split_service_id
-from orca.model.ingress import IngressSpec
-from orca.model.storage import volumes_of
+from orca.model.spec.ingress import IngressSpec
+from orca.model.volumes.storage import volumes_of
 from orca.specs.budget import Budget
 from orca.specs.compose_project_name import NAME_VARIABLE
 from orca.specs.error_collector import is_over_budget
 from orca.specs.unread_files import read_service_names
-from orca.tracked_files import TrackedFiles
 
 # Reading stdin or a pipe can block forever; Ctrl-C must not wait for it.
 _in_thread = partial(trio.to_thread.run_sync, abandon_on_cancel=True)

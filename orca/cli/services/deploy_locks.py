@@ -9,8 +9,8 @@ from orca.cli.parser_and_dispatch import Session, argument, option
 
 if TYPE_CHECKING:
     from orca.cli.output.console import Console
+    from orca.model.deploys.locks import LocksReply
     from orca.model.ids import ProjectName
-    from orca.model.lock_view import LocksReply
 
 _PROJECTS: Final = argument("names", nargs=-1, metavar="[PROJECT...]", shell_complete=complete_project)
 
@@ -43,7 +43,7 @@ async def _acquire(session: Session, names: tuple[str, ...], note: str, ttl_s: f
 
     PROJECT defaults to "default".
     """
-    from orca.model.lock_view import LockRequest
+    from orca.model.deploys.locks import LockRequest
 
     console, projects = session.console, _projects(names)
     async with session.client() as client:

@@ -11,7 +11,7 @@ from orca.cli.services.service_files import LoadedInput
 from orca.client import NodeClient
 from orca.commands.deploy import DeployInput
 from orca.errors import ForbiddenError, InvalidRequestError, OrcaError, PayloadTooLargeError
-from orca.model.harm import Harm, HarmKind
+from orca.model.deploys.harm import Harm, HarmKind
 from orca.model.ids import ProjectName
 from orca.model.sources.variables import Choices, ProjectVariables, VariablesReply
 from orca.model.units import format_bytes

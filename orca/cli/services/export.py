@@ -24,7 +24,7 @@ async def export_command(session: Session, names: tuple[str, ...], project: str 
 
     from orca.commands.export import export_directory, running_specs
     from orca.model.ids import display_name
-    from orca.model.spec import blobs_of
+    from orca.model.spec.service import blobs_of
     from orca.specs.service_file_export import export_specs, inexact_fields
 
     console = session.console

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 from orca.cli.parser_and_dispatch import Session, argument, subcommand
 
 if TYPE_CHECKING:
-    from orca.model.plan_view import PlanReply
+    from orca.model.deploys.plans import PlanReply
     from orca.specs.service_file_generator import Generated
 
 
@@ -52,7 +52,7 @@ async def generate_command(session: Session, words: tuple[str, ...]) -> None:
 async def _plan(session: Session, made: Generated) -> tuple[PlanReply | None, str]:
     """Return the plan for the generated file, or the reason why there is none."""
     from orca.errors import OrcaError
-    from orca.model.core_api_view import DeployRequest
+    from orca.model.deploys.requests import DeployRequest
 
     try:
         async with session.client() as client:

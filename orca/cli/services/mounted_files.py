@@ -15,9 +15,9 @@ from typing import Final
 from msgspec.structs import replace
 
 from orca.commands.deploy import DeployInput
-from orca.model.config_bundle import BundleEntry, EntryKind, decode_bundle, encode_bundle
 from orca.model.ids import BlobDigest
 from orca.model.sources.variables import RememberedFile
+from orca.model.spec.config_bundle import BundleEntry, EntryKind, decode_bundle, encode_bundle
 from orca.specs.relative_binds import RelativeBind
 from orca.specs.stored_variables import VariableSources
 from orca.specs.text_loader import LoadedFile

@@ -4,15 +4,15 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final
 
 from orca.cli.output.text_layout import Cell, clean, wrap
-from orca.model.core_api_view import ChangeAction
+from orca.model.deploys.requests import ChangeAction
 from orca.model.ids import display_name
-from orca.model.image_pin import short_digest
+from orca.model.images.pins import short_digest
 from orca.model.units import format_bytes
 
 if TYPE_CHECKING:
     from orca.cli.output.console import Console
-    from orca.model.core_api_view import FieldChange
-    from orca.model.plan_view import FailoverPlan, MountPlan, PlanReply, ServicePlan
+    from orca.model.deploys.plans import FailoverPlan, MountPlan, PlanReply, ServicePlan
+    from orca.model.deploys.requests import FieldChange
 
 MARKS: Final = {
     ChangeAction.CREATE: Cell("+", "green"),

@@ -9,7 +9,7 @@ from orca.cli.parser_and_dispatch import Session, argument, option
 
 if TYPE_CHECKING:
     from orca.cli.output.console import Console
-    from orca.model.quota_view import QuotaRequest, QuotasReply
+    from orca.model.projects.quotas import QuotaRequest, QuotasReply
 
 _PROJECT: Final = argument("project", shell_complete=complete_project)
 
@@ -60,7 +60,7 @@ def _request(limits: dict[str, str | None], session: Session) -> QuotaRequest:
     from msgspec import UNSET
 
     from orca.errors import InvalidRequestError
-    from orca.model.quota_view import QuotaRequest
+    from orca.model.projects.quotas import QuotaRequest
     from orca.model.units import parse_bytes, parse_cpu
 
     def read(name: str, parse: Callable[[str], int]) -> Any:

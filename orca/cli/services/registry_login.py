@@ -8,8 +8,8 @@ from orca.cli.parser_and_dispatch import Session, argument, option
 
 if TYPE_CHECKING:
     from orca.cli.output.console import Console
-    from orca.model.registry_credentials import RegistryCredentials
-    from orca.model.registry_view import RegistriesReply
+    from orca.model.images.registries import RegistriesReply
+    from orca.model.images.registry_credentials import RegistryCredentials
 
 _REGISTRY: Final = argument("host", required=False, metavar="[REGISTRY]")
 
@@ -59,7 +59,7 @@ async def _login(
     Prompts for the password, or reads it from a pipe. REGISTRY defaults to Docker Hub.
     """
     from orca.model.ids import ProjectName
-    from orca.model.registry_view import RegistryLoginRequest
+    from orca.model.images.registries import RegistryLoginRequest
 
     registry, owner = _registry(host), None if project is None else ProjectName(project)
     async with session.client() as client:
@@ -91,7 +91,7 @@ async def _logout(session: Session, host: str | None, project: str | None) -> No
 
 def _registry(host: str | None) -> str:
     from orca.errors import InvalidRequestError
-    from orca.model.image_reference import DEFAULT_REGISTRY, registry_name
+    from orca.model.images.references import DEFAULT_REGISTRY, registry_name
 
     registry = DEFAULT_REGISTRY if host is None else registry_name(host)
     if not registry:
@@ -109,7 +109,7 @@ async def _credentials(registry: str, username: str | None, *, from_stdin: bool)
 
     from orca.client.docker_credentials import docker_credentials
     from orca.errors import InvalidRequestError
-    from orca.model.registry_credentials import RegistryCredentials
+    from orca.model.images.registry_credentials import RegistryCredentials
 
     if username is not None:
         password = await trio.to_thread.run_sync(_read_password, from_stdin, abandon_on_cancel=True)

@@ -12,8 +12,8 @@ if TYPE_CHECKING:
     from orca.client import NodeClient
     from orca.commands.down import DownOutcome, VolumesDownOutcome
     from orca.commands.progress import Report
-    from orca.model.core_api_view import ServiceView
-    from orca.model.volume_view import VolumeView
+    from orca.model.services.views import ServiceView
+    from orca.model.volumes.views import VolumeView
 
 _YES = option("--yes", "-y", "is_sure", is_flag=True, help="Do not prompt for confirmation.")
 
@@ -176,9 +176,8 @@ def _show_remains(outcome: DownOutcome, console: Console, *, is_after_deletion: 
 
 
 def _show_history(outcome: DownOutcome, console: Console) -> None:
-    from orca.backup_times import format_time
     from orca.commands.project_volumes import is_deletable
-    from orca.exact_time import exact_time
+    from orca.messages.times import exact_time, format_time
 
     kept, project = outcome.kept, outcome.project
     if kept.deleted_at_ms is None or kept.history_until_ms is None:

@@ -11,7 +11,7 @@ if TYPE_CHECKING:
     from orca.cli.output.console import Console
     from orca.client import NodeClient
     from orca.model.ids import SecretId
-    from orca.model.secret_view import SecretsChangeReply, SecretsReply
+    from orca.model.secrets.views import SecretsChangeReply, SecretsReply
 
 _SCOPE: Final = (
     option("--project", metavar="NAME", help="Project for unqualified names (default: default)."),
@@ -181,7 +181,7 @@ def _id(name: str, project: str | None, for_cluster: bool) -> SecretId:
     """Resolve `name` to a secret ID. Raises InvalidRequestError if it conflicts with the options."""
     from orca.errors import InvalidRequestError
     from orca.model.ids import DEFAULT_PROJECT, ProjectName, SecretId
-    from orca.model.secrets import secret_id
+    from orca.model.secrets.references import secret_id
 
     if "/" in name:
         if for_cluster or (project is not None and not name.startswith(f"{project}/")):
@@ -196,7 +196,7 @@ def _value(name: str, path: str | None) -> bytes:
     from pathlib import Path
 
     from orca.errors import InvalidRequestError
-    from orca.model.secrets import SECRET_BYTES_MAX
+    from orca.model.secrets.references import SECRET_BYTES_MAX
 
     if path is not None:
         try:

@@ -13,7 +13,7 @@ from orca.commands.config_bundles import check_sources, ship_config
 from orca.commands.deploy import DeployInput, join_inputs
 from orca.errors import InvalidRequestError, InvalidSpecError, Problem
 from orca.model.ids import ProjectName, ServiceId
-from orca.model.spec import ServiceSpec
+from orca.model.spec.service import ServiceSpec
 from orca.specs.compose_project_name import ProjectNames
 from orca.specs.error_collector import is_over_budget, warning_texts
 from orca.specs.file_loader import ComposeOptions, is_override_of, load_path

@@ -14,7 +14,7 @@ from orca.cli.services.service_files import LoadedInput
 from orca.client import NodeClient
 from orca.errors import ConflictError, OrcaError
 from orca.model.ids import ProjectName, ServiceId
-from orca.model.spec import ServiceSpec
+from orca.model.spec.service import ServiceSpec
 from orca.specs.stored_variables import VariableSources
 
 _Setting = tuple[Any, ...]

@@ -64,15 +64,15 @@ async def _apply(session: Session, project: str, retry: bool, detach: bool) -> N
 @updates_command.subcommand("skip", _PROJECT, examples=["orca updates skip blog"])
 async def _skip(session: Session, project: str) -> None:
     """Refuse the pending images, or cancel an update that is being rehearsed."""
-    from orca.model.core_api_view import ChangeRequest
+    from orca.model.deploys.requests import ChangeRequest
 
     async with session.client() as client:
         _show(await client.skip_images(project, ChangeRequest()), project, session.console)
 
 
 def _show(reply: UpdatesReply, project: str | None, console: Console) -> None:
-    from orca.backup_times import format_time
     from orca.cli.output.text_layout import Column, clean
+    from orca.messages.times import format_time
     from orca.model.ids import display_name
 
     if console.as_json:

@@ -10,8 +10,8 @@ from orca.cli.output.text_layout import Column, clean
 from orca.client import NodeClient
 from orca.errors import ForbiddenError, InvalidRequestError, NotFoundError
 from orca.model.ids import ProjectName, SecretId
-from orca.model.secret_view import SecretsReply
-from orca.model.secrets import split_secret_id
+from orca.model.secrets.references import split_secret_id
+from orca.model.secrets.views import SecretsReply
 from orca.model.sources.variables import SetVariablesRequest
 from orca.specs.remembered_inputs import options_of
 

@@ -7,7 +7,6 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from orca.atomic_files import replace_file
 from orca.cli.arguments.node_options import node_arguments
 from orca.cli.systemd.installed_units import installed_units
 from orca.cli.systemd.needrestart import exemption_path, exemption_text
@@ -22,6 +21,7 @@ from orca.errors import (
     NotAvailableError,
     OrcaError,
 )
+from orca.host.atomic_files import replace_file
 
 _STOPPED: Final = frozenset({"inactive", "failed"})
 _LAST_STARTUP_LINE: Final = "to add a node"

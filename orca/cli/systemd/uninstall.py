@@ -18,9 +18,9 @@ from orca.cli.systemd.systemctl import Systemd
 from orca.client import plain_reads
 from orca.client.node_discovery import SOCKET_NAME, NodeAddress
 from orca.errors import ConflictError, OrcaError, RemovedError
-from orca.model.core_api_view import ServicesReply
+from orca.host.uninstall_files import REPORT, REQUEST, UninstallReport
 from orca.model.ids import NodeId, ProjectName
-from orca.uninstall_files import REPORT, REQUEST, UninstallReport
+from orca.model.services.views import ServicesReply
 
 _EXIT_WAIT_S: Final = 15.0
 _POLL_S: Final = 0.2

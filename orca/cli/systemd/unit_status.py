@@ -14,7 +14,7 @@ from orca.cli.systemd.systemctl import Systemd
 from orca.client import plain_reads
 from orca.client.node_discovery import SOCKET_NAME, NodeAddress, default_data_dir
 from orca.errors import OrcaError
-from orca.model.core_api_view import NodeView
+from orca.model.services.views import NodeView
 
 _RESPONSE_S: Final = 30.0
 _REASON_LINES: Final = 3

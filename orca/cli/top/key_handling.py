@@ -9,9 +9,9 @@ from orca.cli.output.response_tables import service_state
 from orca.cli.top.layout import Box, arrange
 from orca.cli.top.panes import Pane, PaneTable, Row, make_table, matching, panes_of, replicas_by_node
 from orca.cli.top.snapshot import TopSnapshot
-from orca.model.core_api_view import ServiceView
 from orca.model.ids import ServiceId, display_name
-from orca.model.node import NodeAvailability
+from orca.model.nodes.facts import NodeAvailability
+from orca.model.services.views import ServiceView
 
 Words = tuple[str, ...]
 

@@ -11,12 +11,12 @@ from orca.cli.output.sparklines import bars
 from orca.cli.output.text_layout import Cell, Column, clean
 from orca.cli.top.snapshot import POINTS, TopSnapshot, newest
 from orca.commands.name_resolution import current_replicas
-from orca.model.alert import AlertState, AlertView
-from orca.model.core_api_view import NodeView, ServiceView
-from orca.model.event import Severity
+from orca.model.alerts.views import AlertState, AlertView
+from orca.model.events import Severity
 from orca.model.ids import NodeId, display_name
-from orca.model.member_view import MemberState, MemberView
-from orca.model.node import NodeAvailability
+from orca.model.nodes.facts import NodeAvailability
+from orca.model.nodes.members import MemberState, MemberView
+from orca.model.services.views import NodeView, ServiceView
 from orca.model.units import format_bytes
 
 

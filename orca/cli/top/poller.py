@@ -18,9 +18,9 @@ from orca.client import NodeClient
 from orca.client.reads import Query
 from orca.commands.events import follow_events
 from orca.errors import NodeUnreachableError, OrcaError
-from orca.model.core_api_view import LogRecord
-from orca.model.event import NodeEvent, Severity
+from orca.model.events import NodeEvent, Severity
 from orca.model.ids import ServiceId
+from orca.model.monitoring.views import LogRecord
 from orca.repl.cluster_cache import ClusterCache
 from orca.repl.switch_node import find_replacement
 

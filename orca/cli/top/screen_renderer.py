@@ -9,8 +9,8 @@ from orca.cli.top.key_handling import ConfirmMode, InputMode, PagerMode, ScreenS
 from orca.cli.top.layout import COLUMNS_MIN, ROWS_MIN, Box, window
 from orca.cli.top.panes import Pane, firing
 from orca.cli.top.snapshot import TopSnapshot
-from orca.model.conditions import count_services
 from orca.model.ids import display_name
+from orca.model.services.conditions import count_services
 from orca.model.units import format_duration
 
 STALE_S: Final = 6.0

@@ -5,12 +5,13 @@ from typing import Final
 
 import msgspec
 
-from orca.model.alert import AlertView
-from orca.model.core_api_view import LogRecord, NodeView, ServiceView
-from orca.model.event import NodeEvent
+from orca.model.alerts.views import AlertView
+from orca.model.events import NodeEvent
 from orca.model.ids import ClusterId, NodeId, ServiceId
-from orca.model.member_view import MemberView
-from orca.model.timeseries import SeriesReply, SeriesView
+from orca.model.monitoring.timeseries import SeriesReply, SeriesView
+from orca.model.monitoring.views import LogRecord
+from orca.model.nodes.members import MemberView
+from orca.model.services.views import NodeView, ServiceView
 from orca.model.wording import ServiceCounts
 
 POINTS: Final = 20

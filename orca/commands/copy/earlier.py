@@ -11,15 +11,15 @@ import msgspec
 import trio
 from msgspec.structs import asdict, replace
 
-from orca.backup_times import format_time
 from orca.client.earlier_files import EarlierFileCalls
 from orca.commands.copy.transfer import local_placement, store_archive, unpack
 from orca.commands.name_resolution import resolve_service, split_slot
 from orca.errors import InvalidRequestError, NodeUnreachableError, NotAvailableError, NotFoundError, OrcaError
-from orca.model.core_api_view import ServiceView
-from orca.model.earlier_files import FileQuery, Listing, Version, VersionQuery
+from orca.messages.times import format_time
 from orca.model.ids import DEFAULT_PROJECT, ProjectName
-from orca.model.replica_path import ReplicaPathKind
+from orca.model.replicas.paths import ReplicaPathKind
+from orca.model.restores.earlier_files import FileQuery, Listing, Version, VersionQuery
+from orca.model.services.views import ServiceView
 
 
 class Versions(NamedTuple):

@@ -3,7 +3,7 @@
 import posixpath
 
 from orca.errors import InvalidRequestError, NotFoundError
-from orca.model.replica_path import Placement, ReplicaPathKind
+from orca.model.replicas.paths import Placement, ReplicaPathKind
 
 
 def split_location(text: str) -> tuple[str, str]:

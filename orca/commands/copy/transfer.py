@@ -15,13 +15,13 @@ from typing import IO, Final
 import msgspec
 import trio
 
-from orca import safe_paths
 from orca.client.replica_files import ReplicaFileCalls
 from orca.commands.copy.paths import names_directory, place
 from orca.errors import InvalidRequestError, NotFoundError
+from orca.host import safe_paths
+from orca.host.tar_extraction import extract
 from orca.model.ids import AllocationId
-from orca.model.replica_path import Placement, ReplicaPathKind
-from orca.tar_extraction import extract
+from orca.model.replicas.paths import Placement, ReplicaPathKind
 
 CHUNK_BYTES: Final = 2**20
 """A trip to a thread costs more than copying a smaller chunk does."""

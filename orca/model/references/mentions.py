@@ -6,9 +6,9 @@ from typing import Final
 
 import msgspec
 
-from orca.model.connectivity import aliases_in, network_of
 from orca.model.ids import ServiceId
-from orca.model.spec import ContainerImage, ServiceSpec
+from orca.model.spec.connectivity import aliases_in, network_of
+from orca.model.spec.service import ContainerImage, ServiceSpec
 
 DEPENDENCIES_MAX: Final = 6
 FILE_HOSTS_MAX: Final = 100

@@ -6,10 +6,17 @@ These are the rules by which `node.network.dns` responds to a container. A test 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
 
-from orca.model.connectivity import aliases_in, host_names, joined_namespaces, network_id, network_of, replica_names
 from orca.model.ids import service_id
 from orca.model.references.mentions import ZONE_SUFFIX
-from orca.model.spec import ContainerImage, ServiceSpec
+from orca.model.spec.connectivity import (
+    aliases_in,
+    host_names,
+    joined_namespaces,
+    network_id,
+    network_of,
+    replica_names,
+)
+from orca.model.spec.service import ContainerImage, ServiceSpec
 
 
 class ServiceNames:

@@ -13,7 +13,7 @@ import msgspec
 from msgspec.structs import replace
 
 from orca.model.ids import BlobDigest
-from orca.model.spec import FILES_LABEL, FOUND_IN_PLACE, ServiceSpec
+from orca.model.spec.service import FILES_LABEL, FOUND_IN_PLACE, ServiceSpec
 
 MANIFEST_MEMBER: Final = "manifest"
 FILES_MAX: Final = 80_000

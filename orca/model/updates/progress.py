@@ -6,7 +6,7 @@ import msgspec
 
 from orca.model.ids import ProjectName
 from orca.model.open_enum import OpenEnum
-from orca.model.preview import BudgetBytes
+from orca.model.previews import BudgetBytes
 from orca.model.units import WallMs
 from orca.model.updates.setting import (
     DOWNTIME_S_MAX,

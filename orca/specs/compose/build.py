@@ -4,9 +4,9 @@ from typing import Final
 
 import msgspec
 
-from orca.model.build import IMAGE_SCHEME, BuildOptions, BuildSpec
-from orca.model.connectivity import SERVICE_PREFIX
 from orca.model.ids import service_id
+from orca.model.images.build import IMAGE_SCHEME, BuildOptions, BuildSpec
+from orca.model.spec.connectivity import SERVICE_PREFIX
 from orca.specs.build_section import (
     SHARED_KEYS,
     read_name,

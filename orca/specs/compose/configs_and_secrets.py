@@ -4,9 +4,7 @@ import posixpath
 
 import msgspec
 
-from orca.model.spec import (
-    FileSpec,
-)
+from orca.model.spec.service import FileSpec
 from orca.specs.compose.top_level_declarations import Declared
 from orca.specs.error_collector import shown
 from orca.specs.field_short_syntax import read_mode

@@ -5,16 +5,10 @@ import re
 from decimal import Decimal
 from typing import Final
 
-from orca.model.build import BuildSpec
-from orca.model.connectivity import with_options
-from orca.model.container_options import DeviceRequest
-from orca.model.spec import (
-    ContainerImage,
-    LogSpec,
-    PullPolicy,
-    Resources,
-    ServiceSpec,
-)
+from orca.model.images.build import BuildSpec
+from orca.model.spec.connectivity import with_options
+from orca.model.spec.container_options import DeviceRequest
+from orca.model.spec.service import ContainerImage, LogSpec, PullPolicy, Resources, ServiceSpec
 from orca.model.units import Bytes, MilliCpu
 from orca.specs.compose.build import read_build
 from orca.specs.compose.top_level_declarations import ComposeService

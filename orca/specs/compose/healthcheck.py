@@ -1,7 +1,7 @@
 """Read the `healthcheck` of a Compose service."""
 
-from orca.model.healthcheck import Healthcheck, command_of_test
-from orca.model.spec import ProbeSpec, plain_probes
+from orca.model.spec.healthcheck import Healthcheck, command_of_test
+from orca.model.spec.service import ProbeSpec, plain_probes
 from orca.specs.error_collector import shown
 from orca.specs.typed_cursor import Item, Section
 

@@ -5,10 +5,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from orca.model.spec import (
-    PortSpec,
-    RouteSpec,
-)
+from orca.model.spec.service import PortSpec, RouteSpec
 from orca.specs.compose.environment import read_env_file
 from orca.specs.compose.name_value_lists import read_labels
 from orca.specs.compose.traefik import suggest_routes

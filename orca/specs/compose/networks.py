@@ -4,10 +4,10 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from orca.model.connectivity import SERVICE_PREFIX, following, network_of, options_of, with_network, with_options
 from orca.model.ids import ServiceName
-from orca.model.network_options import PLAIN_ATTACHMENT, PLAIN_NETWORK, NetworkAttachment, NetworkDefinition
-from orca.model.spec import DependencySpec, PortSpec, ServiceSpec
+from orca.model.spec.connectivity import SERVICE_PREFIX, following, network_of, options_of, with_network, with_options
+from orca.model.spec.network_options import PLAIN_ATTACHMENT, PLAIN_NETWORK, NetworkAttachment, NetworkDefinition
+from orca.model.spec.service import DependencySpec, PortSpec, ServiceSpec
 from orca.specs.compose.top_level_declarations import ComposeService, Declared
 from orca.specs.container_option_readers import read_settings, read_text
 from orca.specs.error_collector import shown

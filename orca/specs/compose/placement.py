@@ -3,10 +3,8 @@
 import re
 from typing import Final
 
-from orca.model.placement_constraint import parse_constraint
-from orca.model.spec import (
-    PlacementSpec,
-)
+from orca.model.nodes.placement_constraint import parse_constraint
+from orca.model.spec.service import PlacementSpec
 from orca.specs.error_collector import shown
 from orca.specs.typed_cursor import Item, Section
 

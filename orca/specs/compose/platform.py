@@ -2,9 +2,9 @@
 
 from msgspec.structs import replace
 
-from orca.model.architectures import ARCHITECTURES, linux_architectures
-from orca.model.build import BuildSpec
-from orca.model.spec import ServiceSpec
+from orca.model.images.build import BuildSpec
+from orca.model.nodes.architectures import ARCHITECTURES, linux_architectures
+from orca.model.spec.service import ServiceSpec
 from orca.specs.typed_cursor import Item, Section
 
 

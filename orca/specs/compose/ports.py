@@ -5,10 +5,7 @@ from typing import Final
 
 import msgspec
 
-from orca.model.spec import (
-    PortSpec,
-    Protocol,
-)
+from orca.model.spec.service import PortSpec, Protocol
 from orca.specs.ports import PORT_ALLOWED, TEXT_MAX, parse_range, read_port_range
 from orca.specs.typed_cursor import Item, Section
 

@@ -6,10 +6,10 @@ from typing import Any, Final
 
 import msgspec
 
-from orca.model.healthcheck import Healthcheck
 from orca.model.ids import ServiceName
-from orca.model.rollout_settings import DeploySpec, UpdateOrder
-from orca.model.spec import (
+from orca.model.spec.healthcheck import Healthcheck
+from orca.model.spec.rollout import DeploySpec, UpdateOrder
+from orca.model.spec.service import (
     DependencyCondition,
     DependencySpec,
     HttpCheck,

@@ -5,14 +5,9 @@ from typing import Final
 from msgspec.structs import replace
 
 from orca.model.ids import service_id
-from orca.model.spec import (
-    LogSpec,
-    PlacementSpec,
-    PlacementStrategy,
-    ServiceSpec,
-)
-from orca.model.storage import pinned_volumes
-from orca.model.volume_use import expects_one_host
+from orca.model.spec.service import LogSpec, PlacementSpec, PlacementStrategy, ServiceSpec
+from orca.model.volumes.storage import pinned_volumes
+from orca.model.volumes.use import expects_one_host
 from orca.specs.compose.configs_and_secrets import read_files
 from orca.specs.compose.container import read_container, read_log, read_resources, with_nested_options
 from orca.specs.compose.environment import read_environment

@@ -4,7 +4,7 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
-from orca.model.failover import FailoverSpec
+from orca.model.failover.settings import FailoverSpec
 from orca.model.updates.setting import UpdateSetting
 from orca.specs.compose.x_orca import TOP_LEVEL_KEYS, as_untyped, top_level_advice
 from orca.specs.error_collector import Findings

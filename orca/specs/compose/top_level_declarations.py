@@ -5,7 +5,7 @@ from collections.abc import Mapping
 import msgspec
 
 from orca.model.ids import ProjectName, ServiceName
-from orca.model.mount_options import MountOptions
+from orca.model.spec.mount_options import MountOptions
 from orca.specs.typed_cursor import Item
 
 

@@ -8,12 +8,8 @@ import msgspec
 from msgspec.structs import replace
 
 from orca.model.ids import ServiceName
-from orca.model.mount_options import MountOptions
-from orca.model.spec import (
-    DependencySpec,
-    MountKind,
-    MountSpec,
-)
+from orca.model.spec.mount_options import MountOptions
+from orca.model.spec.service import DependencySpec, MountKind, MountSpec
 from orca.specs.compose.top_level_declarations import Declared
 from orca.specs.container_option_readers import read_size
 from orca.specs.error_collector import shown

@@ -9,7 +9,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from orca.model.ids import ServiceName
-from orca.model.spec import PlacementSpec, PortSpec, Protocol, ServiceSpec, WasmModule
+from orca.model.spec.service import PlacementSpec, PortSpec, Protocol, ServiceSpec, WasmModule
 from orca.specs.compose.key_support import SERVICE_KEYS
 from orca.specs.compose.top_level_declarations import ComposeService
 from orca.specs.container_options import COMPOSE_KEYS

@@ -19,11 +19,11 @@ from node.alerts.diagnosis.observations import Observation, open_failures
 from node.alerts.diagnosis.result import Diagnosis, Project
 from node.alerts.diagnosis.root_cause import diagnose
 from node.alerts.rule_engine import evaluate
-from orca.model.alert import AlertRule, AlertView
-from orca.model.core_api_view import RolloutState, RolloutView, ServiceView
-from orca.model.event import EventKind, NodeEvent, Severity
+from orca.model.alerts.views import AlertRule, AlertView
+from orca.model.events import EventKind, NodeEvent, Severity
 from orca.model.ids import AllocationId, NodeId, ServiceId, ServiceName, SpecRevision
-from orca.model.spec import ContainerImage, ServiceSpec
+from orca.model.services.views import RolloutState, RolloutView, ServiceView
+from orca.model.spec.service import ContainerImage, ServiceSpec
 from orca.model.units import WallMs
 
 HERE: Final = Path(__file__).parent

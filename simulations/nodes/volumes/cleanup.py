@@ -3,7 +3,7 @@
 from typing import Final, assert_never
 
 from consensus.state.commands.volume_transfers import ReportCleanup
-from consensus.state.transfer_records import Cleanup, LeftoverRecord
+from consensus.state.records.volume_transfers import Cleanup, LeftoverRecord
 from orca.errors import ConflictError
 from simulations.nodes.volumes.context import POLL_S, Steps, TransferContext
 

@@ -6,7 +6,7 @@ from typing import Final
 import msgspec
 
 from orca.model.ids import AllocationId
-from orca.model.storage import pinned_volumes
+from orca.model.volumes.storage import pinned_volumes
 from simulations.nodes.container_engine import Container, Engine
 from simulations.nodes.volumes.disk import VolumeDisk
 from simulations.world import World

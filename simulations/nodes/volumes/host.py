@@ -6,7 +6,7 @@ from typing import Any
 
 from consensus.replica import AppliedCommand
 from node.app_data.volumes.transfer.ownership_fence import OwnershipFence
-from node.core.permit import Permit
+from node.core.services.permit import Permit
 from node.mesh.stream_purpose import Purpose
 from orca.errors import OrcaError
 from orca.model.ids import AllocationId, NodeId

@@ -3,12 +3,12 @@
 from typing import Final
 
 from consensus.state.commands import ConfirmVolume, ReportMissingVolume
-from consensus.state.volume_queries import has_moved_away
+from consensus.state.queries.volumes.locations import has_moved_away
 from node.app_data.volumes.start_check import has_own_data
 from node.workloads.reconciler.events_and_effects import Assignment
 from orca.errors import OrcaError
-from orca.model.allocation import DesiredStatus
-from orca.model.storage import pinned_volumes
+from orca.model.replicas.allocation import DesiredStatus
+from orca.model.volumes.storage import pinned_volumes
 from simulations.nodes.volumes.context import Steps, TransferContext
 from simulations.nodes.volumes.databases import volumes_written_by
 

@@ -5,12 +5,12 @@ from typing import Final
 from consensus.scheduler.moves.volume_drain import next_drain_move
 from consensus.scheduler.moves.volume_moves import start_progress, switch_delay, target_refusal
 from consensus.state.commands.volume_transfers import BeginSwitch, FailMove, FinishMove, MoveVolume, SwitchOwner
-from consensus.state.transfer_records import MoveRecord
-from consensus.state.volume_groups import group_of
+from consensus.state.queries.volumes.groups import group_of
+from consensus.state.records.volume_transfers import MoveRecord
 from node.app_data.volumes.transfer.job_policy import SILENCE_MAX_S, pending_cleanups
 from orca.errors import ConflictError, NodeUnreachableError, OrcaError
 from orca.model.ids import RequestId
-from orca.model.volume_view import MovePhase
+from orca.model.volumes.views import MovePhase
 from simulations.nodes.volumes.context import POLL_S, RETRY_S, Steps, TransferContext, situation_of
 from simulations.nodes.volumes.receiver import Receiver, install_copies
 from simulations.nodes.volumes.sender import Sender

@@ -4,7 +4,7 @@ from collections.abc import Callable
 from typing import Final
 
 from consensus.state.cluster import ClusterState
-from consensus.state.volume_groups import groups_on
+from consensus.state.queries.volumes.groups import groups_on
 from orca.model.ids import NodeId
 from simulations.fault_selection import FaultMix
 from simulations.nodes.cluster import Cluster

@@ -16,13 +16,13 @@ from consensus.state.commands.volume_transfers import (
     RemoveVolume,
     SetStandby,
 )
-from consensus.state.transfer_queries import BEFORE_SWITCH, active_moves, standbys_of
-from consensus.state.volume_groups import VolumeGroup, group_of, groups_on
-from consensus.state.volume_queries import losses_of
+from consensus.state.queries.volume_transfers import BEFORE_SWITCH, active_moves, standbys_of
+from consensus.state.queries.volumes.groups import VolumeGroup, group_of, groups_on
+from consensus.state.queries.volumes.locations import losses_of
 from orca.model.ids import NodeId, ServiceId, ServiceName
-from orca.model.node import NodeAvailability
-from orca.model.rollout_settings import DeploySpec
-from orca.model.spec import (
+from orca.model.nodes.facts import NodeAvailability
+from orca.model.spec.rollout import DeploySpec
+from orca.model.spec.service import (
     ContainerImage,
     DisconnectSpec,
     MountKind,

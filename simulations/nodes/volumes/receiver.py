@@ -4,7 +4,7 @@ from collections.abc import Iterable
 
 import msgspec
 
-from consensus.state.transfer_records import Transfer
+from consensus.state.records.volume_transfers import Transfer
 from node.mesh.stream_purpose import Purpose
 from orca.errors import ConflictError
 from orca.model.units import WallMs

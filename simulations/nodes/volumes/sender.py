@@ -6,13 +6,13 @@ from typing import Final
 import msgspec
 
 from consensus.scheduler.moves.volume_moves import Runs, may_have_started, runs_of_users, unfinished_users
-from consensus.state.transfer_queries import BEFORE_SWITCH
-from consensus.state.transfer_records import MoveRecord, StandbyRecord
-from consensus.state.volume_groups import owners
+from consensus.state.queries.volume_transfers import BEFORE_SWITCH
+from consensus.state.queries.volumes.groups import owners
+from consensus.state.records.volume_transfers import MoveRecord, StandbyRecord
 from node.runtime.volume_identity import Fingerprint, is_same_volume
 from orca.errors import ConflictError, NodeUnreachableError, NotAvailableError, OrcaError
 from orca.model.ids import NodeId
-from orca.model.volume_view import MovePhase
+from orca.model.volumes.views import MovePhase
 from simulations.nodes.container_engine import Container
 from simulations.nodes.volumes.context import POLL_S, WAKE_S, Steps, TransferContext, situation_of
 from simulations.nodes.volumes.databases import Pause

@@ -2,7 +2,7 @@
 
 from consensus.scheduler.moves.volume_moves import finished_users
 from consensus.state.commands.volume_transfers import FailMove, ReportRefresh, SwitchOwner
-from consensus.state.transfer_records import MoveRecord, StandbyRecord
+from consensus.state.records.volume_transfers import MoveRecord, StandbyRecord
 from orca.errors import ConflictError, OrcaError
 from simulations.nodes.volumes.context import POLL_S, Steps, TransferContext, situation_of
 from simulations.nodes.volumes.disk import Manifest

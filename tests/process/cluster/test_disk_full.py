@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from orca.model.alert import AlertRule
+from orca.model.alerts.views import AlertRule
 from tests.process.cluster.clients import Clients
 from tests.support.local_cluster import SETTLE_S, Cluster, Peer, has_values
 from tests.support.service_files import HELLO_WAT, module

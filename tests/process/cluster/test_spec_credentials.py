@@ -5,7 +5,7 @@ import re
 
 import pytest
 
-from node.core.credential_masking import MASK
+from node.core.secrets.credential_masking import MASK
 from tests.process.cluster.test_join import known_nodes
 from tests.process.cluster.test_worker import SAY_ENVIRONMENT
 from tests.support.local_cluster import SETTLE_S, Peer, running_cluster

@@ -15,7 +15,7 @@ from urllib.parse import parse_qsl, urlencode, urlsplit
 import pytest
 
 import orca as orca_package
-from orca.model.sso import CLI_PORT, CLI_REDIRECT_URI
+from orca.model.access.sso import CLI_PORT, CLI_REDIRECT_URI
 from tests.support.http_client import fetch
 from tests.support.local_cluster import Cluster
 from tests.support.oidc.provider import ACCOUNTS, CLIENT_SECRET, log_in, running_provider

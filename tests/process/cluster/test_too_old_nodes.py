@@ -5,7 +5,7 @@ import contextlib
 import msgspec
 import pytest
 
-from orca.model.spec import ContainerImage, PullPolicy, ServiceSpec
+from orca.model.spec.service import ContainerImage, PullPolicy, ServiceSpec
 from tests.process.daemon.test_registry_logins import DockerPeer
 from tests.support.hosts.releases import LAST_RELEASE, RELEASE_0_5, export_commit
 from tests.support.images import ensure_image, remove_by_label, why_no_docker

@@ -8,7 +8,7 @@ from unittest import mock
 
 import msgspec
 
-from node.core.clock_and_ids import SystemClock
+from node.core.clock.real_clock import SystemClock
 from node.monitoring.alert_rules import THRESHOLD_RULES
 from orca.cli.main import main
 

@@ -12,19 +12,13 @@ from orca.commands.change_outcome import ChangeOutcome
 from orca.commands.exec import ExecRecord
 from orca.commands.ps import ReplicaList
 from orca.commands.version import Versions
-from orca.model.core_api_view import (
-    ChangeAction,
-    EventsReply,
-    HistoryReply,
-    LogRecord,
-    NodeView,
-    StatsReply,
-    StatusReply,
-)
-from orca.model.event import EventKind
-from orca.model.plan_view import PlanReply
-from orca.model.quota_view import QuotasReply
-from orca.model.route_view import RoutesReply
+from orca.model.deploys.plans import PlanReply
+from orca.model.deploys.requests import ChangeAction, HistoryReply
+from orca.model.events import EventKind
+from orca.model.ingress.routes import RoutesReply
+from orca.model.monitoring.views import EventsReply, LogRecord, StatsReply
+from orca.model.projects.quotas import QuotasReply
+from orca.model.services.views import NodeView, StatusReply
 from orca.version import VERSION
 from tests.process.node.runtime.wasm.guests import TRAP, answer
 from tests.support.daemon import Node, running_node

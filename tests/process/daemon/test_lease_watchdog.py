@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from node.core.clock_and_ids import boot_clock
+from node.core.clock.real_clock import boot_clock
 from node.workloads.singletons import watchdog
 from node.workloads.singletons.watchdog_deadlines import Deadlines
 from orca.model.ids import AllocationId

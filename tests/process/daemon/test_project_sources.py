@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from orca.model.spec import FOUND_IN_PLACE
+from orca.model.spec.service import FOUND_IN_PLACE
 from tests.process.daemon.repository import Repository
 from tests.support.daemon import Node
 from tests.support.http_client import fetch

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from orca.model.registry_credentials import BUILD_LOGINS_HEADER
+from orca.model.images.registry_credentials import BUILD_LOGINS_HEADER
 from tests.process.daemon.repository import Repository
 from tests.support.daemon import fetch, running_node
 from tests.support.images import WEB_IMAGE, ensure_image

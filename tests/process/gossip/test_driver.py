@@ -10,7 +10,7 @@ from gossip.codec.streams import encode_stream
 from gossip.driver import GossipDriver, open_sockets
 from gossip.machine import Gossip, GossipConfig
 from gossip.swim_and_serf_messages import Ack, Ping, PushPull
-from node.core.clock_and_ids import SystemClock
+from node.core.clock.real_clock import SystemClock
 from tests.support.serf_agent import HOST
 
 STATE_BYTES = 20_000

@@ -5,8 +5,8 @@ import signal
 import pytest
 import trio
 
-from orca.child_processes import helper_process, kill, kill_group, last_line, run_program
 from orca.errors import NotAvailableError
+from orca.host.child_processes import helper_process, kill, kill_group, last_line, run_program
 
 
 async def test_failed_program_returns_its_exit_code_and_output():

@@ -25,9 +25,9 @@ from node.services.git.remote_checkout import RemoteCheckout
 from node.workloads.images.registry_manifest_client import check_login
 from orca.bundle.interpreter import add_interpreter
 from orca.errors import OrcaError
-from orca.git_checkout import LfsObject
-from orca.model.public_address import DnsAccount, DnsProvider
-from orca.model.registry_credentials import RegistryCredentials
+from orca.git.git_checkout import LfsObject
+from orca.model.images.registry_credentials import RegistryCredentials
+from orca.model.ingress.public_address import DnsAccount, DnsProvider
 from tests.support.certificates import TestAuthority
 
 

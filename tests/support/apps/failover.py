@@ -9,7 +9,7 @@ import time
 from pathlib import Path
 
 from node.app_data.pool import content_digest
-from orca.model.failover import SnapshotId
+from orca.model.failover.reports import SnapshotId
 from tests.support.hosts.cluster import wait_for
 from tests.support.hosts.slowness import processes_of
 from tests.support.waiting import pause

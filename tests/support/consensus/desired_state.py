@@ -23,8 +23,8 @@ from consensus.state.commands import (
 )
 from consensus.state.commands.base import SCHEMA
 from orca.model.ids import LogIndex, ProjectName, RequestId, ServiceId, ServiceName, SpecRevision
-from orca.model.rollout_settings import DeploySpec
-from orca.model.spec import ContainerImage, PortSpec, ServiceSpec, template_of
+from orca.model.spec.rollout import DeploySpec
+from orca.model.spec.service import ContainerImage, PortSpec, ServiceSpec, template_of
 from orca.model.units import WallMs
 
 

@@ -1,7 +1,7 @@
 """Put an update into a state without going through its steps."""
 
-from consensus.state.restore_records import ServiceGoal
-from consensus.state.update_records import UpdateRecord
+from consensus.state.records.restores import ServiceGoal
+from consensus.state.records.updates import UpdateRecord
 
 
 def put_update(state, project, phase, **fields):

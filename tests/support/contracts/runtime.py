@@ -27,8 +27,8 @@ from node.runtime.interface import (
     Workload,
 )
 from orca.errors import InstanceNotFoundError, InvalidRequestError, RuntimeFailedError
-from orca.model.allocation import PrepareProgress
 from orca.model.ids import AllocationId
+from orca.model.replicas.allocation import PrepareProgress
 
 PATIENCE_S = 90.0
 """Timeout for an expected event; long, because a shared host may be busy."""

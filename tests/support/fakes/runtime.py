@@ -34,10 +34,10 @@ from node.runtime.interface import (
     Workload,
 )
 from orca.errors import InstanceNotFoundError, OrcaError, RuntimeUnavailableError
-from orca.model.allocation import Endpoint, PrepareProgress
 from orca.model.ids import AllocationId, ServiceId
-from orca.model.node import RuntimeState
-from orca.model.spec import RuntimeKind
+from orca.model.nodes.facts import RuntimeState
+from orca.model.replicas.allocation import Endpoint, PrepareProgress
+from orca.model.spec.service import RuntimeKind
 from orca.model.units import WallMs
 
 LINES_MAX = 10_000

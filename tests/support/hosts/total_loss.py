@@ -2,7 +2,7 @@
 
 import contextlib
 
-from orca.model.drill import TAKE_OVER
+from orca.model.backups.drill import TAKE_OVER
 from tests.support.hosts.cluster import wait_for
 from tests.support.s3_server import CREDENTIALS, running_s3
 from tests.support.waiting import until

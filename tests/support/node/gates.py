@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from node.ingress.gate.messages import FOR_CLIENTS, FOR_GATES, Destination, Entrance, Peer, Replica, Service, Table
 from node.ingress.gate.processes import GateProcesses
 from orca.errors import NotAvailableError
-from orca.model.failover import WriteHold
+from orca.model.failover.settings import WriteHold
 from tests.support.node.proxy.proxy_world import until
 
 HOLD = WriteHold(project="shop", group="g1", epoch=1, timeout_s=30.0)

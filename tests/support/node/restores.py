@@ -14,11 +14,11 @@ from node.app_data.restores.sources import SourceFinder
 from node.services.restores.operations import RestoreOperations
 from node.services.restores.prerequisites import Prerequisites
 from orca.errors import NotAvailableError
-from orca.model.allocation import Phase
-from orca.model.failover import SnapshotId
-from orca.model.image_pin import image_of
-from orca.model.restore import RestorePhase, RestoreRequest, SourceKind, VolumeSource
-from orca.model.roles_and_ca_states import Author
+from orca.model.access.roles_and_ca_states import Author
+from orca.model.failover.reports import SnapshotId
+from orca.model.images.pins import image_of
+from orca.model.replicas.allocation import Phase
+from orca.model.restores.views import RestorePhase, RestoreRequest, SourceKind, VolumeSource
 from tests.support.consensus.scheduler.failover_world import FailoverWorld
 
 ANN = Author(actor="ann")

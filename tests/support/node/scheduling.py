@@ -15,7 +15,7 @@ from node.app_data.backups.archive_contents import PreparedBackup, SnapshotInfo
 from node.app_data.backups.volumes import VolumeBackups, VolumeData
 from node.app_data.volumes.volume_operations import VolumeOperations
 from node.cluster.node_admin_and_placement import NodeAdmin
-from node.core.proposer import Proposer
+from node.core.state.proposer import Proposer
 from node.ingress.certificates.acme_api_operations import CertificateService
 from node.runtime.interface import ExecRequest, ExecSession
 from node.services.deploy_locks import Locks
@@ -23,9 +23,9 @@ from node.services.git.webhook_management import WebhookService
 from node.services.quotas import Quotas
 from node.store.node_identity import Identity
 from orca.errors import InstanceNotFoundError
-from orca.model.core_api_view import Observation
 from orca.model.ids import AllocationId, ClusterId, LogIndex, NodeId, StateRevision
-from orca.model.spec import RuntimeKind
+from orca.model.observation import Observation
+from orca.model.spec.service import RuntimeKind
 from orca.model.units import Instant, WallMs
 from tests.support.consensus.scheduler.fake_world import World
 

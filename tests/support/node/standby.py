@@ -1,6 +1,6 @@
 """A standby record for the tests of volume transfers."""
 
-from consensus.state.transfer_records import StandbyRecord, VolumeRef
+from consensus.state.records.volume_transfers import StandbyRecord, VolumeRef
 
 STANDBY = StandbyRecord(
     id="copy",

@@ -5,13 +5,13 @@ from msgspec.structs import replace
 from consensus.state.commands import PutServices, SpecEntry
 from consensus.state.commands.previews import PreviewEntry
 from consensus.state.commands.updates import ControlStage, ReportUpdate
-from consensus.state.preview_records import PreviewRecord
-from consensus.state.preview_specs import confined
-from consensus.state.releases import services_of
-from consensus.state.update_queries import suspended_services
+from consensus.state.queries.previews.specs import confined
+from consensus.state.queries.services.releases import services_of
+from consensus.state.queries.updates.status import suspended_services
+from consensus.state.records.previews import PreviewRecord
 from node.services.updates.beginning import begin_command, state_after
 from node.services.updates.policy import Action, next_step
-from orca.model.allocation import Phase
+from orca.model.replicas.allocation import Phase
 from orca.model.updates.progress import RehearsalRequest
 from tests.support.consensus.desired_state import template
 from tests.support.consensus.scheduler.failover_world import app

@@ -5,7 +5,7 @@ import os
 import subprocess
 import sys
 
-from orca.model.sso import CLI_REDIRECT_URI
+from orca.model.access.sso import CLI_REDIRECT_URI
 from tests.support.build_cache import cached, run
 from tests.support.http_client import fetch
 from tests.support.oidc.provider import CLIENT_SECRET

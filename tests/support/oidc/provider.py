@@ -11,7 +11,7 @@ from urllib.parse import parse_qsl, urlencode, urljoin, urlsplit
 
 import requests
 
-from orca.model.sso import CLI_REDIRECT_URI
+from orca.model.access.sso import CLI_REDIRECT_URI
 from tests.support.build_cache import npm_installation
 from tests.support.certificates import TestAuthority
 from tests.support.http_client import fetch

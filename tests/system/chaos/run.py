@@ -95,7 +95,7 @@ def has_failover(commit):
 
 def has_checked_restores(commit):
     """Return whether a restore brings back removed services in `commit`, or else in the working tree."""
-    return _has_package(commit, "consensus/state/former_services.py")
+    return _has_package(commit, "consensus/state/queries/restores/former_services.py")
 
 
 def has_updates(commit):

@@ -5,7 +5,7 @@ Nodes on the loopback interface share a disk, so Orca would make none of them th
 
 import sys
 
-from consensus.state.witnesses import machine_of as real_machine_of
+from consensus.state.queries.witnesses import machine_of as real_machine_of
 from orca.cli.main import main
 
 PROGRAM = ("tests.system.dashboard.separate_hosts",)

@@ -7,7 +7,7 @@ from urllib.parse import urlencode
 
 import pytest
 
-from orca.backup_times import format_time
+from orca.messages.times import format_time
 from tests.support.apps.failover import set_failover
 from tests.support.apps.images import push_app_image
 from tests.support.apps.sites import PASSWORD_MARK, Blog

@@ -16,9 +16,9 @@ from consensus.scheduler.observed_state import ObservedState
 from consensus.state.cluster import Outcome
 from consensus.state.commands import AdmitNode
 from node.cluster.replication.quorum_recovery import QuorumRecovery
-from node.core.wakeup import Wakeup
+from node.core.tasks.wakeup import Wakeup
 from orca.errors import OrcaError, StoreFullError
-from orca.model.event import EventKind
+from orca.model.events import EventKind
 from orca.model.ids import NodeId
 from orca.model.units import Instant, WallMs
 from tests.support.consensus.desired_state import CountingIds

@@ -20,7 +20,6 @@ from consensus.scheduler.observed_state import ObservedState
 from consensus.state.cluster import Outcome
 from consensus.state.commands import AcquireLease, AdmitNode, PutServices, SpecEntry, StopService
 from consensus.state.commands.base import SCHEMA
-from orca.clock_rng_ids import IdSource
 from orca.errors import (
     NotAvailableError,
     PayloadTooLargeError,
@@ -28,9 +27,10 @@ from orca.errors import (
     ProposalLostError,
     StoreFullError,
 )
-from orca.model.core_api_view import RolloutState
 from orca.model.ids import LeaseName, LogIndex, NodeId, RequestId, ServiceId, Term
+from orca.model.services.views import RolloutState
 from orca.model.units import Instant, WallMs
+from orca.timing.clock_rng_ids import IdSource
 from tests.support.consensus.desired_state import CountingIds, make_spec, template
 from tests.support.consensus.scheduler.fake_world import make_node
 

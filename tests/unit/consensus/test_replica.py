@@ -13,7 +13,7 @@ from consensus.state.commands import AdmitNode, PutServices, RaiseSchema, SpecEn
 from consensus.state.commands.base import OLDEST_WORKING_SCHEMA, SCHEMA
 from orca.errors import PeerProtocolError, StoreCorruptError
 from orca.model.ids import LogIndex, NodeId, RequestId, Term
-from orca.model.spec import ServiceSpec
+from orca.model.spec.service import ServiceSpec
 from orca.model.units import Instant, WallMs
 from tests.support.consensus.desired_state import CountingIds, make_spec, template
 from tests.support.consensus.scheduler.fake_world import make_node

@@ -11,8 +11,8 @@ from consensus.state.commands import CreateApiToken
 from node.app_data.backups.job_catalog import file_jobs
 from node.app_data.backups.schedule import is_due
 from node.workloads.log_archive.retention import expired
-from orca.model.core_api_view import RolloutState
-from orca.model.roles_and_ca_states import ApiRole
+from orca.model.access.roles_and_ca_states import ApiRole
+from orca.model.services.views import RolloutState
 from tests.support.consensus.desired_state import make_spec
 from tests.support.host_clock import DAY, HOUR, YEAR
 from tests.unit.consensus.scheduler.test_deploy_jobs import MIGRATE

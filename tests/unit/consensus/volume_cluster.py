@@ -11,9 +11,9 @@ from consensus.state.commands.volume_transfers import (
     SetStandby,
     SwitchOwner,
 )
-from consensus.state.transfer_records import Cleanup
-from consensus.state.volume_groups import group_of, owners
-from orca.model.spec import MountSpec
+from consensus.state.queries.volumes.groups import group_of, owners
+from consensus.state.records.volume_transfers import Cleanup
+from orca.model.spec.service import MountSpec
 from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.scheduler.fake_world import make_node
 from tests.unit.node.app_data.volumes.cluster import Cluster

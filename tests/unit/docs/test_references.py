@@ -9,8 +9,8 @@ import pytest
 
 from orca.config import NodeConfig, decode_config
 from orca.errors import InvalidSpecError
-from orca.model.alert import AlertRule
-from orca.model.custom_alert_rule import METRICS
+from orca.model.alerts.custom_rules import METRICS
+from orca.model.alerts.views import AlertRule
 from orca.specs.compose import build, key_support, networks, project, volumes
 from orca.specs.text_loader import load_text
 from orca.specs.typed_cursor import KEY_ALIASES, Section

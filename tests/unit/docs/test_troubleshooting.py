@@ -2,8 +2,8 @@
 
 import pytest
 
-from orca.model.alert import AlertRule
-from orca.model.troubleshooting import troubleshooting_link
+from orca.model.alerts.troubleshooting import troubleshooting_link
+from orca.model.alerts.views import AlertRule
 from tests.unit.docs.pages import DOCS, ROOT, anchors, blocks, code_spans, prose
 
 

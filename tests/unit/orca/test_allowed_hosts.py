@@ -8,9 +8,9 @@ import pytest
 from node.api.caller import Caller
 from node.services.host_access_policy import check_confined
 from orca.errors import ForbiddenError
-from orca.model.allowed_hosts import AllowedHosts
-from orca.model.roles_and_ca_states import ApiRole
-from orca.model.spec import ContainerImage, MountSpec, ServiceSpec, WasmModule
+from orca.model.access.roles_and_ca_states import ApiRole
+from orca.model.network.allowed_hosts import AllowedHosts
+from orca.model.spec.service import ContainerImage, MountSpec, ServiceSpec, WasmModule
 from orca.specs.project_validation import check_services
 
 PUBLIC, PUBLIC_V6 = "93.184.216.34", "2606:2800:220:1::1"

@@ -7,8 +7,8 @@ import pytest
 
 from orca.errors import PayloadTooLargeError
 from orca.image_build_fingerprint import base_images, read_source
-from orca.model.build import BuildOptions
-from orca.model.core_api_view import ImageBuild
+from orca.model.images.build import BuildOptions
+from orca.model.images.build_request import ImageBuild
 
 
 def digest(files=(), *, mode=0o644, mtime=0, **options):

@@ -24,8 +24,8 @@ DRIVERS = ("/driver.py", "consensus/proposals_and_reads.py", "orca/specs/file_lo
 ASYNC_PLACES = (
     "orca/http/",
     "orca/http.py",
-    "orca/child_processes.py",
-    "orca/git_checkout.py",
+    "orca/host/child_processes.py",
+    "orca/git/git_checkout.py",
     "orca/client/",
     "orca/commands/",
     "orca/repl/",

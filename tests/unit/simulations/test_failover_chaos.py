@@ -4,7 +4,7 @@ from functools import cache
 
 import pytest
 
-from consensus.state.witnesses import witnesses
+from consensus.state.queries.witnesses import witnesses
 from simulations.fault_selection import FaultCoverage
 from simulations.mutations.failover import BUGS
 from simulations.mutations.mutation_runner import find

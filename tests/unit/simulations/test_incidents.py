@@ -5,7 +5,7 @@ import re
 import msgspec
 import pytest
 
-from node.core.redaction import quotable
+from node.core.secrets.redaction import quotable
 from simulations.bench.cause_ranking_accuracy import right_first
 from simulations.bench.incidents import SETS, diagnosed_alert, read_incidents
 

@@ -9,11 +9,11 @@ from node.alerts.diagnosis.impact.measurement import Traffic
 from node.alerts.diagnosis.incident_grouping import is_diagnosable
 from node.alerts.diagnosis.observations import Observation
 from node.alerts.templates import listed
-from node.core.redaction import quotable
+from node.core.secrets.redaction import quotable
 from node.monitoring.alert_rules import SPECS
 from node.monitoring.alert_rules.services import ERROR_SHARE, LATENCY_P95
-from orca.model.alert import AlertImpact, AlertRule, AlertView
-from orca.model.event import NodeEvent, Severity
+from orca.model.alerts.views import AlertImpact, AlertRule, AlertView
+from orca.model.events import NodeEvent, Severity
 from orca.model.ids import ServiceId, SpecRevision, display_name
 from orca.model.units import WallMs, format_duration
 

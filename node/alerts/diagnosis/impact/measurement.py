@@ -7,7 +7,7 @@ from typing import Final
 
 import msgspec
 
-from node.core.traffic_report import RecentRequests
+from node.core.monitoring.traffic_report import RecentRequests
 from node.monitoring.timeseries.handovers import RequestTimes, request_times
 from node.monitoring.timeseries.request_rates import RECENT_S
 from node.monitoring.timeseries.traffic_windows import (

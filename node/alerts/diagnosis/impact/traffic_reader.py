@@ -9,8 +9,8 @@ import trio
 from msgspec.structs import replace
 
 from node.alerts.diagnosis.impact.measurement import Traffic, measure
-from node.core.redaction import without_secrets
-from node.core.traffic_report import RecentRequests
+from node.core.monitoring.traffic_report import RecentRequests
+from node.core.secrets.redaction import without_secrets
 from node.mesh.driver import Mesh
 from node.mesh.message_decoder import reader
 from node.mesh.rpc import Rpc

@@ -9,10 +9,10 @@ import msgspec
 import trio
 from msgspec.structs import replace
 
-from consensus.state.backup_queries import item_name
 from consensus.state.commands import ChangeSettings
 from consensus.state.commands.backups import RecordRestoreProgress, SetBackupRepository
-from consensus.state.repository_records import RepositorySettings
+from consensus.state.queries.backups import item_name
+from consensus.state.records.backup_repository import RepositorySettings
 from node.app_data.backups.destination_checks import is_off_hosts
 from node.app_data.backups.repository.catalog import VOLUME, Catalog, Manifest, Part
 from node.app_data.backups.repository.peer_rpc import WriteVolume
@@ -23,9 +23,10 @@ from node.app_data.backups.repository.views import backup_view, repository_view,
 from node.app_data.backups.repository.wal_archive import WalArchive, lineage
 from node.app_data.backups.restore_target import replaced_node
 from node.app_data.backups.volumes import VolumeBackups
+from orca.backups.repository_address import parse_repository
 from orca.errors import ConflictError, InvalidRequestError, NotFoundError
-from orca.model.backup import VolumeRestored
-from orca.model.backup_repository import (
+from orca.model.access.roles_and_ca_states import Author
+from orca.model.backups.repository import (
     RepositoryAccess,
     RepositoryKeyRequest,
     RepositoryReply,
@@ -36,9 +37,8 @@ from orca.model.backup_repository import (
     VolumeRestoreRequest,
     WorkReply,
 )
+from orca.model.backups.views import VolumeRestored
 from orca.model.ids import DEFAULT_PROJECT, NodeId, ProjectName
-from orca.model.roles_and_ca_states import Author
-from orca.repository_address import parse_repository
 
 
 class RepositoryOperations:
@@ -114,7 +114,7 @@ class RepositoryOperations:
 
     async def change_key(self, request: RepositoryKeyRequest, by: Author) -> RepositoryReply:
         """Replace the recovery key, once the repository opens with it. The old one still restores older backups."""
-        from orca.backup import check_recipient
+        from orca.backups import check_recipient
 
         check_recipient(request.recipient)
         async with self._runner.session() as session:

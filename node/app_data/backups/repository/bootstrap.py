@@ -13,7 +13,7 @@ import trio
 from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
-from consensus.state.repository_records import ItemStatus, RepositoryRecord, RepositoryStatus, RestoreProgress
+from consensus.state.records.backup_repository import ItemStatus, RepositoryRecord, RepositoryStatus, RestoreProgress
 from node.app_data.backups.destination_checks import is_off_hosts
 from node.app_data.backups.repository.catalog import STATE_FILE, VOLUME, Catalog, Manifest
 from node.app_data.backups.repository.read_only import ReadOnlyRestic
@@ -21,12 +21,12 @@ from node.app_data.backups.repository.restore_plan import restore_items
 from node.app_data.backups.repository.wal_archive import WalArchive
 from node.app_data.backups.thread_streams import CHUNK_BYTES
 from node.store.blobs import BlobStore
-from orca.backup import Backup, read_backup
-from orca.backup.recovery_key import repository_access
-from orca.backup_times import format_time
+from orca.backups import Backup, read_backup
+from orca.backups.recovery_key import repository_access
 from orca.errors import ForbiddenError
-from orca.model.backup import RestoreOptions
-from orca.model.backup_repository import RepositoryAccess
+from orca.messages.times import format_time
+from orca.model.backups.repository import RepositoryAccess
+from orca.model.backups.views import RestoreOptions
 from orca.model.ids import BlobDigest
 
 _log = structlog.get_logger("orca.backup")

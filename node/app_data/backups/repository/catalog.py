@@ -10,8 +10,8 @@ import msgspec
 from msgspec.structs import replace
 
 from node.app_data.backups.repository.wal_positions import Mark
-from orca.backup_times import format_end, format_time
 from orca.errors import ConflictError, NotAvailableError, NotFoundError
+from orca.messages.times import format_end, format_time
 from orca.model.units import WallMs
 
 VOLUME, IMAGE = "volume", "image"

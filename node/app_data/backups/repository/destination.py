@@ -6,7 +6,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from consensus.state.repository_records import RepositoryRecord
+from consensus.state.records.backup_repository import RepositoryRecord
 from node.app_data.backups.job_catalog import is_outdated, repository_job
 from node.app_data.backups.repository.restore_plan import may_begin
 from node.app_data.backups.repository.restorer import continue_restore
@@ -14,9 +14,9 @@ from node.app_data.backups.repository.runner import RepositoryRunner
 from node.app_data.backups.schedule import Job, is_due, is_verification_due
 from node.app_data.backups.scheduler import POLL_S, QUICK_POLL_S
 from orca.errors import NotAvailableError, OrcaError
-from orca.model.backup_repository import VerifyRequest
-from orca.model.doctor import Finding
-from orca.model.event import Severity
+from orca.model.backups.repository import VerifyRequest
+from orca.model.events import Severity
+from orca.model.monitoring.doctor import Finding
 
 _OPEN_S: Final = 12.0
 

@@ -5,8 +5,8 @@ from contextlib import AsyncExitStack, aclosing
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Protocol, assert_never
 
-from consensus.state.backup_queries import is_restore_in_phase
 from consensus.state.cluster import ClusterState
+from consensus.state.queries.backups import is_restore_in_phase
 from node.app_data.backups.coverage import mounts_by_volume
 from node.app_data.backups.repository.peer_rpc import (
     CheckDestinations,
@@ -29,12 +29,12 @@ from node.app_data.backups.repository.wal_servers import LocalServers
 from node.app_data.backups.tar_streams import checked_tar
 from node.app_data.backups.thread_streams import gzipped, stream_from_task
 from node.app_data.backups.volumes import VolumeBackups
-from node.core.service_lookup import retained_specs
+from node.core.services.lookup import retained_specs
 from orca.errors import ConflictError, NotFoundError, RuntimeUnavailableError
-from orca.model.doctor import Finding
 from orca.model.ids import ProjectName
-from orca.model.image_pin import ImagePin, image_of, pin_of
-from orca.model.spec import RuntimeKind
+from orca.model.images.pins import ImagePin, image_of, pin_of
+from orca.model.monitoring.doctor import Finding
+from orca.model.spec.service import RuntimeKind
 
 if TYPE_CHECKING:
     from node.runtime.docker import DockerRuntime

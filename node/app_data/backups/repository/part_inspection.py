@@ -22,9 +22,9 @@ from node.app_data.backups.tar_streams import incomplete_archive, read_entries
 from node.app_data.backups.tar_summary import HEAD_BYTES, Database, TarSummary, describe_database
 from node.app_data.backups.thread_streams import iterate_in_thread, unwrap_single_exception
 from node.runtime.sqlite_log import SQLITE_MAGIC
-from orca import safe_paths
-from orca.child_processes import run_program
 from orca.errors import NotAvailableError
+from orca.host import safe_paths
+from orca.host.child_processes import run_program
 
 _LOG_MAGIC: Final = {"-wal": bytes.fromhex("377f06"), "-journal": bytes.fromhex("d9d505f920a163d7")}
 

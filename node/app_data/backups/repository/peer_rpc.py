@@ -20,10 +20,10 @@ from node.mesh.length_prefixed_stream import FrameStream
 from node.mesh.message_decoder import reader
 from node.mesh.stream_purpose import Purpose
 from orca.errors import ConflictError, ForbiddenError, NotAvailableError
-from orca.model.doctor import Finding
+from orca.model.access.roles_and_ca_states import NodeRole
 from orca.model.ids import LogIndex, NodeId, ServiceId
-from orca.model.restore import RestorePhase
-from orca.model.roles_and_ca_states import NodeRole
+from orca.model.monitoring.doctor import Finding
+from orca.model.restores.views import RestorePhase
 
 SILENCE_S: Final = 3600.0
 """A `before` command may dump a database before the first byte."""

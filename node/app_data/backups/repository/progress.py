@@ -5,7 +5,7 @@ from contextlib import contextmanager
 
 from msgspec.structs import replace
 
-from orca.model.backup_repository import WorkView
+from orca.model.backups.repository import WorkView
 from orca.model.units import WallMs
 
 

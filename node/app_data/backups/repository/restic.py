@@ -15,11 +15,11 @@ import trio
 
 from node.app_data.backups.repository.catalog import Catalog, ResticSnapshot
 from node.app_data.backups.thread_streams import CHUNK_BYTES, unwrap_single_exception
-from node.core.system_calls import create_memory_file
-from orca.child_processes import helper_process
+from node.core.host.system_calls import create_memory_file
+from orca.backups.repository_address import check_access, parse_repository
 from orca.errors import UNREADABLE, ConflictError, ForbiddenError, NotAvailableError, NotFoundError, OrcaError
-from orca.model.backup_repository import RepositoryAccess
-from orca.repository_address import check_access, parse_repository
+from orca.host.child_processes import helper_process
+from orca.model.backups.repository import RepositoryAccess
 
 Send = Callable[[bytes], Awaitable[None]]
 OPEN_S: Final = 60.0

@@ -8,15 +8,15 @@ from msgspec.structs import replace
 
 from consensus.scheduler.placement.feasible import check_static_fit
 from consensus.scheduler.placement.node_snapshot import NodeSnapshot
-from consensus.state.backup_queries import item_name
 from consensus.state.cluster import ClusterState
-from consensus.state.repository_records import RestoreItem, RestoreProgress
+from consensus.state.queries.backups import item_name
+from consensus.state.records.backup_repository import RestoreItem, RestoreProgress
 from node.app_data.backups.coverage import built_images, holders, mounts_by_volume
 from node.app_data.backups.repository.catalog import IMAGE, Catalog, Manifest
 from node.app_data.backups.repository.wal_archive import WalArchive
 from orca.errors import NotAvailableError
 from orca.model.ids import NodeId
-from orca.model.storage import local_volumes
+from orca.model.volumes.storage import local_volumes
 
 ENGINE_WAIT_MS: Final = 120_000
 

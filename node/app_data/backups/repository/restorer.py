@@ -5,7 +5,7 @@ from functools import partial
 import structlog
 from msgspec.structs import replace
 
-from consensus.state.repository_records import RestoreItem, RestoreProgress
+from consensus.state.records.backup_repository import RestoreItem, RestoreProgress
 from node.app_data.backups.repository.peer_rpc import LoadImage, PrepareVolume, WriteVolume
 from node.app_data.backups.repository.restore_plan import choose_target, is_wanted
 from node.app_data.backups.repository.session import RepositorySession, reason_of

@@ -5,10 +5,10 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from consensus.state.repository_records import RepositorySettings
+from consensus.state.records.backup_repository import RepositorySettings
 from node.app_data.backups.repository.catalog import Catalog, Manifest
 from node.app_data.backups.repository.wal_archive import WalArchive
-from orca.model.restore import VolumeSource
+from orca.model.restores.views import VolumeSource
 
 _DAY_MS: Final = 86_400_000
 _MONDAY_MS: Final = 4 * _DAY_MS

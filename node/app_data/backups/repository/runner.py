@@ -10,8 +10,8 @@ import trio
 
 from consensus.scheduler.placement.node_snapshot import NodeSnapshot
 from consensus.state.commands.backups import ClaimRepository
-from consensus.state.repository_records import RepositoryRecord, Verification
-from consensus.state.witnesses import witnesses
+from consensus.state.queries.witnesses import witnesses
+from consensus.state.records.backup_repository import RepositoryRecord, Verification
 from node.app_data.backups.archive_contents import PreparedBackup
 from node.app_data.backups.repository.catalog import Catalog, Manifest
 from node.app_data.backups.repository.peer_rpc import BackupPeers
@@ -23,12 +23,12 @@ from node.app_data.backups.repository.verifier import CLUSTER, verify
 from node.app_data.backups.repository.wal_shipper import WalShipper
 from node.app_data.backups.repository.writer import BackupWriter
 from node.cluster.secrets import SecretControl
-from node.core.proposer import Proposer
+from node.core.state.proposer import Proposer
 from orca.errors import ConflictError, NotAvailableError, NotFoundError, OrcaError
-from orca.model.backup_repository import RepositoryAccess, VerifyRequest
-from orca.model.event import EventKind, Severity
+from orca.model.access.roles_and_ca_states import NodeRole
+from orca.model.backups.repository import RepositoryAccess, VerifyRequest
+from orca.model.events import EventKind, Severity
 from orca.model.ids import ClusterId, NodeId
-from orca.model.roles_and_ca_states import NodeRole
 from orca.model.units import format_bytes
 
 

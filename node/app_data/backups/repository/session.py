@@ -10,13 +10,13 @@ from msgspec.structs import replace
 from consensus.scheduler.placement.node_snapshot import NodeSnapshot
 from consensus.state.cluster import ClusterState
 from consensus.state.commands.backups import RecordRepositoryStatus, RecordRestoreProgress
-from consensus.state.repository_records import RepositoryRecord, RestoreProgress
+from consensus.state.records.backup_repository import RepositoryRecord, RestoreProgress
 from node.app_data.backups.repository.peer_rpc import BackupPeers
 from node.app_data.backups.repository.restic import Restic
-from node.core.proposer import Proposer
+from node.core.state.proposer import Proposer
 from orca.errors import ConflictError, OrcaError
 from orca.model.ids import ClusterId, NodeId, SecretId
-from orca.model.spec import RuntimeKind
+from orca.model.spec.service import RuntimeKind
 from orca.model.units import WallMs
 
 ACCESS_SECRET: Final = SecretId("@backup/repository")

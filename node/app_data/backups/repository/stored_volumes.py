@@ -14,7 +14,7 @@ from node.app_data.backups.repository.wal_archive import RecoveryPoint
 from node.app_data.backups.repository.wal_recovery import Recovery, recorded_point
 from orca.errors import NotFoundError
 from orca.model.ids import NodeId
-from orca.model.restore import SourceKind, VolumeSource
+from orca.model.restores.views import SourceKind, VolumeSource
 
 
 class WantedVolume(NamedTuple):

@@ -5,17 +5,17 @@ from typing import NamedTuple
 
 from consensus.scheduler.placement.feasible import check_static_fit
 from consensus.scheduler.placement.node_snapshot import NodeSnapshot
-from consensus.state.backup_queries import item_name
 from consensus.state.cluster import ClusterState
-from consensus.state.volume_queries import data_nodes
+from consensus.state.queries.backups import item_name
+from consensus.state.queries.volumes.locations import data_nodes
 from node.app_data.backups.coverage import holders
 from node.app_data.backups.repository.catalog import Manifest, Part
+from orca.model.access.roles_and_ca_states import NodeRole
 from orca.model.ids import NodeId
-from orca.model.job_derivation import is_run
-from orca.model.node import NodeAvailability
-from orca.model.roles_and_ca_states import NodeRole
-from orca.model.spec import RuntimeKind, ServiceSpec
-from orca.model.storage import local_volumes, pinned_volumes
+from orca.model.nodes.facts import NodeAvailability
+from orca.model.spec.job_derivation import is_run
+from orca.model.spec.service import RuntimeKind, ServiceSpec
+from orca.model.volumes.storage import local_volumes, pinned_volumes
 
 
 class Trial(NamedTuple):

@@ -9,7 +9,7 @@ from typing import Final
 import trio
 from msgspec.structs import replace
 
-from consensus.state.repository_records import Verification
+from consensus.state.records.backup_repository import Verification
 from node.app_data.backups.coverage import coverage, matches
 from node.app_data.backups.repository.catalog import VOLUME, Catalog, Manifest, Part
 from node.app_data.backups.repository.integrity_report import IntegrityReport
@@ -21,9 +21,9 @@ from node.app_data.backups.repository.verification_plan import Trial, trial_node
 from node.app_data.backups.repository.wal_archive import WalArchive, lineage
 from node.app_data.backups.repository.wal_recovery import Recovery
 from node.app_data.backups.tar_summary import Database, TarSummary, describe_database
-from orca.backup_times import format_time
 from orca.errors import NotAvailableError, NotFoundError, OrcaError
-from orca.model.backup_repository import VerifyRequest
+from orca.messages.times import format_time
+from orca.model.backups.repository import VerifyRequest
 from orca.model.ids import NodeId
 
 CLUSTER: Final = "cluster"

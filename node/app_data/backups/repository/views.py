@@ -5,12 +5,18 @@ from collections.abc import Iterator
 import msgspec
 
 from consensus.state.cluster import ClusterState
-from consensus.state.repository_records import RepositoryRecord, RestoreItem, RestoreProgress, Verification
+from consensus.state.records.backup_repository import RepositoryRecord, RestoreItem, RestoreProgress, Verification
 from node.app_data.backups.coverage import built_images, coverage
 from node.app_data.backups.repository.catalog import Catalog, Manifest
-from orca.model.backup_repository import RepositoryView, RestoreView, StoredBackupView, StoredPartView, VerificationView
-from orca.model.event import Severity
-from orca.model.image_pin import image_of
+from orca.model.backups.repository import (
+    RepositoryView,
+    RestoreView,
+    StoredBackupView,
+    StoredPartView,
+    VerificationView,
+)
+from orca.model.events import Severity
+from orca.model.images.pins import image_of
 
 
 def repository_view(state: ClusterState) -> RepositoryView | None:

@@ -10,8 +10,8 @@ from node.app_data.backups.repository.peer_rpc import ReadVolume, Result
 from node.app_data.backups.repository.restic import Send
 from node.app_data.backups.volume_reader import SnapshotReader, VolumeReader
 from node.app_data.backups.volumes import VolumeBackups
-from node.core.wakeup import Wakeup
-from orca.clock_rng_ids import Clock
+from node.core.tasks.wakeup import Wakeup
+from orca.timing.clock_rng_ids import Clock
 
 HOLD_S: Final = 600.0
 """How long snapshots wait for the next request of a runner, which may have died."""

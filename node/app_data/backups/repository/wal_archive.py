@@ -5,9 +5,9 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import Final, NamedTuple
 
 from consensus.state.cluster import ClusterState
-from consensus.state.repository_records import RepositoryRecord
+from consensus.state.records.backup_repository import RepositoryRecord
 from node.app_data.backups.repository.catalog import Base, Bundle, Catalog, Part
-from orca.model.backup_repository import RecoveryPeriodView
+from orca.model.backups.repository import RecoveryPeriodView
 from orca.model.units import WallMs
 
 _ROUND_MS_MAX: Final = 300_000

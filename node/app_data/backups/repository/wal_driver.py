@@ -11,7 +11,7 @@ from typing import Final
 import structlog
 import trio
 
-from consensus.state.repository_records import ItemStatus, RepositoryRecord
+from consensus.state.records.backup_repository import ItemStatus, RepositoryRecord
 from node.app_data.backups.coverage import coverage
 from node.app_data.backups.repository.peer_rpc import ReleaseWal
 from node.app_data.backups.repository.runner import RepositoryRunner
@@ -19,9 +19,9 @@ from node.app_data.backups.repository.session import RepositorySession, reason_o
 from node.app_data.backups.repository.wal_servers import archives_wal, containers_writing
 from node.app_data.backups.repository.wal_shipper import SILENCE_S, Track
 from node.app_data.backups.repository.writer import BackupWriter
-from node.core.wakeup import Wakeup
-from orca.backoff import Backoff
+from node.core.tasks.wakeup import Wakeup
 from orca.errors import ConflictError, OrcaError
+from orca.timing.backoff import Backoff
 
 _log = structlog.get_logger("orca.backup")
 ROUND_S: Final = 45.0

@@ -14,8 +14,8 @@ from node.app_data.backups.repository.session import RepositorySession
 from node.app_data.backups.repository.wal_archive import RecoveryPoint, WalArchive
 from node.app_data.backups.repository.wal_positions import Replay
 from node.app_data.backups.thread_streams import CHUNK_BYTES
-from orca.backup_times import format_time
 from orca.errors import NotAvailableError, NotFoundError
+from orca.messages.times import format_time
 from orca.model.ids import NodeId
 from orca.model.units import WallMs
 

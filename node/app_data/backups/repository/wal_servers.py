@@ -7,19 +7,19 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from consensus.state.backup_queries import is_standby_copy
 from consensus.state.cluster import ClusterState
-from consensus.state.volume_groups import allocations_using
+from consensus.state.queries.backups import is_standby_copy
+from consensus.state.queries.volumes.groups import allocations_using
 from node.app_data.backups.postgres_backup import find_data_directory
 from node.app_data.backups.reader_factory import Exec
 from node.app_data.backups.repository.peer_rpc import ReadWal, ReleaseWal, Result
 from node.app_data.backups.repository.restic import Send
 from node.app_data.backups.repository.wal_capture import WalSource
 from orca.errors import ConflictError, InstanceNotFoundError, RuntimeFailedError
-from orca.model.allocation import Allocation, DesiredStatus
 from orca.model.ids import NodeId
-from orca.model.spec import RuntimeKind
-from orca.model.storage import volumes_of, written_volumes
+from orca.model.replicas.allocation import Allocation, DesiredStatus
+from orca.model.spec.service import RuntimeKind
+from orca.model.volumes.storage import volumes_of, written_volumes
 
 
 def archives_wal(state: ClusterState) -> bool:

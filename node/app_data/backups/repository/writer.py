@@ -9,8 +9,8 @@ from pathlib import Path
 import trio
 from msgspec.structs import replace
 
-from consensus.state.backup_queries import needed_sources
-from consensus.state.repository_records import ItemStatus
+from consensus.state.queries.backups import needed_sources
+from consensus.state.records.backup_repository import ItemStatus
 from node.app_data.backups.archive_contents import PreparedBackup, write
 from node.app_data.backups.coverage import BackupItem, built_images, coverage, groups
 from node.app_data.backups.omissions import listed
@@ -31,10 +31,10 @@ from node.app_data.backups.repository.restic import Send
 from node.app_data.backups.repository.retention import expired
 from node.app_data.backups.repository.session import REASON_MAX, RepositorySession, reason_of
 from node.app_data.backups.repository.wal_shipper import WalShipper
-from node.core.node_clock import earliest_time
+from node.core.clock.node_clock import earliest_time
 from orca.errors import ConflictError, NotAvailableError, OrcaError
 from orca.model.ids import NodeId
-from orca.model.image_pin import image_of
+from orca.model.images.pins import image_of
 from orca.model.units import WallMs
 
 

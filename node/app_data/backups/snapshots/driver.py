@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 import trio
 
-from consensus.state.volume_groups import is_inside
+from consensus.state.queries.volumes.groups import is_inside
 from node.app_data.backups.postgres_backup import OpenExec
 from node.app_data.backups.server_scripts import mysql_tables_locked
 from node.app_data.backups.snapshots.archive_copy import ArchiveCopy, ReadArchive
@@ -21,10 +21,10 @@ from node.app_data.backups.snapshots.pass_policy import EXPECTED_PAUSE_S_MAX, PA
 from node.app_data.backups.snapshots.pool_copy import PoolCopy, PooledVolumes
 from node.app_data.backups.tar_summary import TarSummary
 from node.runtime.volume_place import VolumePlace
-from orca.clock_rng_ids import Clock
 from orca.errors import ConflictError, RuntimeFailedError
 from orca.model.ids import AllocationId
 from orca.model.units import WallMs
+from orca.timing.clock_rng_ids import Clock
 
 if TYPE_CHECKING:
     from node.runtime.docker.volume.paths import ContainerMount

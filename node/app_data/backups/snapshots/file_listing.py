@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 import trio
 
 from node.runtime.volume_tar_validation import FILES
-from orca import safe_paths
+from orca.host import safe_paths
 
 _TRACKING_FILE_SYSTEMS: Final = frozenset({"ext4", "xfs", "btrfs"})
 _READ: Final = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_NOCTTY

@@ -12,7 +12,7 @@ from node.app_data.replication.patches.known_tree import KnownTree, Trees
 from node.app_data.replication.patches.limits import DATA_BYTES_MAX, Budget, NeedsSnapshotError
 from node.app_data.replication.patches.metadata import check_flags, metadata_commands, times_command
 from node.app_data.replication.patches.names import name_commands, path_of
-from node.core.system_calls import sync_file_system_of
+from node.core.host.system_calls import sync_file_system_of
 
 ATTEMPTS: Final = 3
 """Clients that wait for their responses stop writing, so another attempt often finds the data at rest."""

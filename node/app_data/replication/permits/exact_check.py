@@ -18,7 +18,7 @@ from typing import Final, NamedTuple
 
 from node.app_data.pool import subvolumes
 from node.app_data.replication.permits.permit import Permit
-from node.core.system_calls import current_cpu
+from node.core.host.system_calls import current_cpu
 
 WAIT_S: Final = 0.001
 PAUSE_S: Final = 0.02

@@ -15,7 +15,7 @@ from node.app_data.replication.permits.permit import Permit
 from node.app_data.replication.permits.tokens import TokenSource
 from node.app_data.replication.permits.usage import HasChanged, PermitUsage
 from node.app_data.replication.rounds import LeasedData
-from orca.model.failover import WriteHold
+from orca.model.failover.settings import WriteHold
 
 
 class Owner(Protocol):

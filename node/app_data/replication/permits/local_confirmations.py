@@ -6,7 +6,7 @@ from typing import NamedTuple
 from node.app_data.replication.permits import tokens
 from node.app_data.replication.permits.permit import Permit
 from node.app_data.replication.permits.usage import HasChanged, PermitUsage, Renew
-from orca.model.failover import WriteHold
+from orca.model.failover.settings import WriteHold
 
 
 class _HeldPermit(NamedTuple):

@@ -2,7 +2,7 @@
 
 import msgspec
 
-from orca.model.failover import WriteHold
+from orca.model.failover.settings import WriteHold
 
 
 class Permit(msgspec.Struct, frozen=True, kw_only=True):

@@ -5,7 +5,7 @@ from collections.abc import Callable
 from typing import Final
 
 from node.app_data.replication.permits.permit import Permit
-from orca.model.failover import WriteHold
+from orca.model.failover.settings import WriteHold
 
 type HasChanged = Callable[[Permit], bool | None]
 """See `ExactCheck.has_changed`."""

@@ -12,7 +12,7 @@ from typing import Final
 
 from node.app_data.replication.send_stream.commands import Attribute, Attributes, InvalidStreamError, Kind
 from node.app_data.replication.send_stream.file_flags import COPIED_FLAGS, NO_COPY_ON_WRITE
-from node.core.system_calls import copy_range, punch_hole
+from node.core.host.system_calls import copy_range, punch_hole
 
 _GET_FLAGS: Final = 0x80086601
 _SET_FLAGS: Final = 0x40086602

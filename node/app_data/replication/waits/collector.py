@@ -13,12 +13,12 @@ import trio
 from msgspec.structs import replace
 
 from node.app_data.replication.waits.recent_waits import RecentWaits, WaitsByService, add_up
-from node.core.wakeup import Wakeup
+from node.core.tasks.wakeup import Wakeup
 from node.mesh.driver import Mesh
 from node.mesh.message_decoder import reader
 from node.mesh.rpc import Rpc, ask_all
 from node.mesh.stream_purpose import Purpose
-from orca.model.failover_view import FailoverView
+from orca.model.failover.views import FailoverView
 from orca.model.ids import NodeId, split_service_id
 
 PATIENCE_S: Final = 0.15

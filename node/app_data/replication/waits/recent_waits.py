@@ -6,7 +6,7 @@ from typing import Final
 
 import msgspec
 
-from orca.model.failover_view import WAIT_MINUTES, OutputWaitView
+from orca.model.failover.views import WAIT_MINUTES, OutputWaitView
 from orca.model.ids import ServiceId
 
 _SHORTEST_S: Final = 1e-4

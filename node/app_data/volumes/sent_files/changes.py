@@ -4,7 +4,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from consensus.state.volume_groups import is_inside
+from consensus.state.queries.volumes.groups import is_inside
 from orca.model.sources.sent_files import Manifest, SentFile, is_in
 
 

@@ -7,20 +7,20 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from consensus.state.cluster import ClusterState
+from consensus.state.queries.volumes.groups import is_inside
+from consensus.state.queries.volumes.locations import data_nodes
 from consensus.state.schema import explain_unfinished_upgrade
-from consensus.state.schema_gates import SchemaGate
-from consensus.state.volume_groups import is_inside
-from consensus.state.volume_queries import data_nodes
+from consensus.state.schema_changes import SchemaGate
 from node.app_data.volumes.bind_path_inspection import Findings
 from node.app_data.volumes.sent_files.layers import place_of, places_of
 from node.app_data.volumes.sent_files.messages import FileList, ReviewRequest, ReviewResponse
 from orca.errors import ConflictError, InvalidRequestError, NodeUnreachableError, NotAvailableError
-from orca.model.core_api_view import RolloutState
 from orca.model.ids import NodeId, ServiceId, display_name
+from orca.model.services.views import RolloutState
 from orca.model.sources.directories import Checkout, Permissions
 from orca.model.sources.sent_files import FilesLabel, files_labels, with_files_labels
-from orca.model.spec import ServiceSpec
-from orca.model.storage import Volume, volumes_of
+from orca.model.spec.service import ServiceSpec
+from orca.model.volumes.storage import Volume, volumes_of
 
 AskNode = Callable[[NodeId, ReviewRequest], Awaitable[ReviewResponse]]
 

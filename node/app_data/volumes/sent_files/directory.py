@@ -16,11 +16,11 @@ from typing import IO, Final
 
 from node.app_data.volumes.sent_files.changes import Changes, Found, Obstacle
 from node.runtime.volume_directory import sync_file_system
-from orca import safe_paths
-from orca.atomic_files import sync_directory
+from orca.host import safe_paths
+from orca.host.atomic_files import sync_directory
+from orca.host.safe_paths import Directory
 from orca.model.sources.directories import GIT_PLACEHOLDERS
 from orca.model.sources.sent_files import SentFile
-from orca.safe_paths import Directory
 
 _STAGING: Final = ".orca-incoming"
 _SINGLE_SYNCS_MAX: Final = 200

@@ -11,15 +11,15 @@ from typing import NamedTuple
 import msgspec
 
 from consensus.state.cluster import ClusterState
-from consensus.state.records import RevisionRecord, ServiceRecord
-from consensus.state.releases import services_of
-from consensus.state.volume_groups import is_inside
-from orca.model.allocation import DesiredStatus
-from orca.model.core_api_view import RolloutState
+from consensus.state.queries.services.releases import services_of
+from consensus.state.queries.volumes.groups import is_inside
+from consensus.state.records.services import RevisionRecord, ServiceRecord
 from orca.model.ids import BlobDigest, ProjectName, ServiceId
+from orca.model.replicas.allocation import DesiredStatus
+from orca.model.services.views import RolloutState
 from orca.model.sources.sent_files import FilesLabel, files_labels
-from orca.model.spec import ServiceSpec
-from orca.model.storage import Volume, volumes_of
+from orca.model.spec.service import ServiceSpec
+from orca.model.volumes.storage import Volume, volumes_of
 
 
 class Layer(msgspec.Struct, frozen=True, array_like=True):

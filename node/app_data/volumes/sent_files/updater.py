@@ -15,8 +15,8 @@ import trio
 from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
-from consensus.state.transfer_records import VolumeRef
-from consensus.state.volume_groups import is_inside
+from consensus.state.queries.volumes.groups import is_inside
+from consensus.state.records.volume_transfers import VolumeRef
 from node.app_data.volumes.sent_files.archives import Archives
 from node.app_data.volumes.sent_files.changes import Changes, flatten, paths_to_inspect, plan_changes, relative_path
 from node.app_data.volumes.sent_files.directory import SentDirectory, opened
@@ -35,13 +35,13 @@ from node.app_data.volumes.sent_files.marker import Marker, read_marker, write_m
 from node.app_data.volumes.sent_files.messages import FileList, ReviewRequest, ReviewResponse
 from node.app_data.volumes.transfer.local_volumes import LocalVolumes, on_disk
 from node.app_data.volumes.transfer.messages import Storage
-from node.core.wakeup import Wakeup
+from node.core.tasks.wakeup import Wakeup
 from orca.errors import ConflictError, NotAvailableError, OrcaError
-from orca.model.allocation import AllocationStatus, DesiredStatus, Phase
 from orca.model.ids import AllocationId, BlobDigest, NodeId, ProjectName
+from orca.model.replicas.allocation import AllocationStatus, DesiredStatus, Phase
 from orca.model.sources.directories import Permissions, SentBlob
 from orca.model.sources.sent_files import Manifest, decode_manifest, encode_manifest
-from orca.model.spec import ServiceSpec
+from orca.model.spec.service import ServiceSpec
 
 _log = structlog.get_logger("orca.volumes")
 RETRY_S: Final = 3.0

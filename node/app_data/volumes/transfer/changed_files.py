@@ -17,9 +17,9 @@ from typing import Final
 from node.app_data.volumes.transfer.local_volumes import on_disk
 from node.app_data.volumes.transfer.rsync import child_process
 from node.mesh.length_prefixed_stream import FrameStream
-from orca.model.storage import COPIES
+from orca.host.safe_paths import Directory, UntrustedLinkError
 from orca.model.units import WallMs
-from orca.safe_paths import Directory, UntrustedLinkError
+from orca.model.volumes.storage import COPIES
 
 MARGIN_MS: Final = 2_000
 """Covers coarse timestamps, and a write that was under way when the flush began."""

@@ -8,16 +8,16 @@ from typing import Final, assert_never
 import trio
 
 from consensus.state.commands.volume_transfers import ReportCleanup
-from consensus.state.transfer_records import Cleanup, LeftoverRecord
-from consensus.state.volume_groups import owners
+from consensus.state.queries.volumes.groups import owners
+from consensus.state.records.volume_transfers import Cleanup, LeftoverRecord
 from node.app_data.volumes.transfer.context import TransferContext, failure_text
 from node.app_data.volumes.transfer.local_volumes import LocalVolume, on_disk
 from node.app_data.volumes.transfer.standby_manifest import manifest_path
 from node.runtime.volume_directory import sync_file_system
 from orca.errors import ConflictError, OrcaError
-from orca.model.event import EventKind, Severity
+from orca.model.events import EventKind, Severity
 from orca.model.units import WallMs
-from orca.model.volume_view import describe_lost_span
+from orca.model.volumes.views import describe_lost_span
 
 RETRY_S: Final = 10.0
 STOP_WAIT_S: Final = 60.0

@@ -11,12 +11,12 @@ from consensus.state.cluster import ClusterState, Outcome
 from consensus.state.commands import Command
 from consensus.state.handlers.results_and_validation import TEXT_MAX
 from node.app_data.volumes.transfer.local_volumes import LocalVolumes
-from node.core.event_identity import Record
-from node.core.observed_state_watch import WatchedObservedTable
+from node.core.monitoring.event_identity import Record
+from node.core.state.observed_state_watch import WatchedObservedTable
 from node.mesh.driver import Mesh
-from orca.clock_rng_ids import Clock, IdSource
 from orca.errors import OrcaError
 from orca.model.ids import NodeId
+from orca.timing.clock_rng_ids import Clock, IdSource
 
 RETRY_S: Final = 1.0
 

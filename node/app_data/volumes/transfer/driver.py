@@ -8,7 +8,7 @@ import trio
 
 from node.app_data.volumes.transfer.context import TransferContext
 from node.app_data.volumes.transfer.job_policy import Job, JobKind, wanted_jobs
-from node.core.wakeup import Wakeup
+from node.core.tasks.wakeup import Wakeup
 from orca.errors import OrcaError
 
 _log = structlog.get_logger("orca.storage")

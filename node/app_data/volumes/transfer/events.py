@@ -6,16 +6,14 @@ from typing import Final
 
 import trio
 
-from consensus.state.service_table import (
-    declares_standby,
-)
-from consensus.state.transfer_queries import stale_at_ms
-from consensus.state.transfer_records import MoveRecord, StandbyRecord
+from consensus.state.queries.volume_transfers import stale_at_ms
+from consensus.state.records.volume_transfers import MoveRecord, StandbyRecord
+from consensus.state.tables.services import declares_standby
 from node.app_data.volumes.transfer.context import TransferContext
 from node.store.event_log import EventLog
-from orca.model.event import EventKind, Severity
+from orca.model.events import EventKind, Severity
 from orca.model.units import format_duration
-from orca.model.volume_view import MovePhase
+from orca.model.volumes.views import MovePhase
 
 PAUSE_S: Final = 0.5
 CHECK_S: Final = 5.0

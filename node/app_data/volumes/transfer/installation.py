@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-from consensus.state.transfer_records import VolumeRef
+from consensus.state.records.volume_transfers import VolumeRef
 from node.app_data.volumes.transfer.context import TransferContext
 from node.app_data.volumes.transfer.local_volumes import on_disk
 from node.app_data.volumes.transfer.messages import Part, Storage

@@ -7,10 +7,10 @@ from typing import Final
 import msgspec
 
 from consensus.state.cluster import ClusterState
-from consensus.state.transfer_queries import BEFORE_SWITCH, active_moves
-from consensus.state.transfer_records import Cleanup, LeftoverRecord
+from consensus.state.queries.volume_transfers import BEFORE_SWITCH, active_moves
+from consensus.state.records.volume_transfers import Cleanup, LeftoverRecord
 from orca.model.ids import NodeId
-from orca.model.volume_view import MovePhase
+from orca.model.volumes.views import MovePhase
 
 SILENCE_MAX_S: Final = {MovePhase.COPYING: 60.0, MovePhase.SWITCHING: 5.0}
 """How long one side of a move waits for the other. The replicas are down while it is switching."""

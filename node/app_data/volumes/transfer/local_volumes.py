@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING
 import trio
 
 from consensus.state.cluster import ClusterState
-from consensus.state.transfer_records import VolumeRef
-from consensus.state.volume_groups import is_inside
-from consensus.state.volume_queries import slots_of
+from consensus.state.queries.volumes.groups import is_inside
+from consensus.state.queries.volumes.locations import slots_of
+from consensus.state.records.volume_transfers import VolumeRef
 from node.app_data.backups.volumes import VolumeData
 from node.app_data.volumes.start_check import is_emptied
 from node.app_data.volumes.transfer.messages import Storage
@@ -23,12 +23,12 @@ from node.runtime.bind_sources import BindSources
 from node.runtime.volume_directory import VolumeDirectory
 from node.runtime.volume_identity import Fingerprint, is_same_volume
 from node.runtime.wasm.mounts import VOLUME_NAME
-from orca.child_processes import run_program
 from orca.errors import ConflictError, RuntimeUnavailableError
+from orca.host.child_processes import run_program
+from orca.host.safe_paths import Directory
 from orca.model.ids import NodeId, ProjectName
-from orca.model.spec import RuntimeKind
-from orca.model.storage import COPIES, local_volumes
-from orca.safe_paths import Directory
+from orca.model.spec.service import RuntimeKind
+from orca.model.volumes.storage import COPIES, local_volumes
 
 if TYPE_CHECKING:
     from node.runtime.docker.volume.paths import ContainerMount, DockerVolume, DockerVolumePaths

@@ -16,19 +16,19 @@ from consensus.state.commands.volume_transfers import (
     ReportMoveProgress,
     SwitchOwner,
 )
-from consensus.state.transfer_records import MoveRecord
-from consensus.state.volume_groups import group_of
+from consensus.state.queries.volumes.groups import group_of
+from consensus.state.records.volume_transfers import MoveRecord
 from node.app_data.volumes.transfer.context import TransferContext, failure_text
 from node.app_data.volumes.transfer.installation import install_copies
 from node.app_data.volumes.transfer.job_policy import SILENCE_MAX_S, pending_cleanups
 from node.app_data.volumes.transfer.local_volumes import on_disk
 from node.app_data.volumes.transfer.receiver import Receiver, open_receiver
 from node.app_data.volumes.transfer.sender import Sender
-from node.core.proposer import raise_if_rejected
+from node.core.state.proposer import raise_if_rejected
 from orca.errors import ConflictError, NodeUnreachableError, NotAvailableError, NotLeaderError, OrcaError
 from orca.model.ids import RequestId
-from orca.model.spec import ServiceSpec
-from orca.model.volume_view import MovePhase
+from orca.model.spec.service import ServiceSpec
+from orca.model.volumes.views import MovePhase
 
 GENERATION: Final = "data"
 POLL_S: Final = 0.25

@@ -6,10 +6,10 @@ from typing import Final
 from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
-from consensus.state.volume_groups import allocations_using
-from node.core.permit import NO_PERMIT, Permit
+from consensus.state.queries.volumes.groups import allocations_using
+from node.core.services.permit import NO_PERMIT, Permit
 from orca.model.ids import AllocationId, NodeId, StateRevision
-from orca.model.volume_view import MovePhase
+from orca.model.volumes.views import MovePhase
 
 _UNCONFIRMED: Final = "waiting for the cluster to confirm that this node still owns its data"
 _PROMOTING: Final = "the standby of its volume is being promoted"

@@ -10,7 +10,7 @@ import msgspec
 import structlog
 import trio
 
-from consensus.state.transfer_records import Transfer
+from consensus.state.records.volume_transfers import Transfer
 from node.app_data.volumes.transfer import rsync
 from node.app_data.volumes.transfer.changed_files import receive_changed
 from node.app_data.volumes.transfer.context import TransferContext

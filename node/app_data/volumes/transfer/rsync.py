@@ -20,10 +20,10 @@ import trio
 
 from node.app_data.volumes.transfer.local_volumes import on_disk
 from node.mesh.length_prefixed_stream import FrameStream
-from orca.child_processes import helper_process, kill_group, run_program
 from orca.errors import ConflictError, OrcaError
-from orca.model.storage import COPIES
-from orca.safe_paths import Directory
+from orca.host.child_processes import helper_process, kill_group, run_program
+from orca.host.safe_paths import Directory
+from orca.model.volumes.storage import COPIES
 
 CHUNK_BYTES: Final = 2**20
 BULK_BYTES: Final = 32 * 1024

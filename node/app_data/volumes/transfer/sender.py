@@ -10,10 +10,10 @@ import msgspec
 import trio
 
 from consensus.scheduler.moves.volume_moves import Runs, may_have_started, runs_of_users, unfinished_users
-from consensus.state.transfer_queries import BEFORE_SWITCH
-from consensus.state.transfer_records import MoveRecord, StandbyRecord, VolumeRef
-from consensus.state.volume_groups import allocations_using, outermost, owners
-from consensus.state.volume_queries import describe_replacement
+from consensus.state.queries.volume_transfers import BEFORE_SWITCH
+from consensus.state.queries.volumes.groups import allocations_using, outermost, owners
+from consensus.state.queries.volumes.locations import describe_replacement
+from consensus.state.records.volume_transfers import MoveRecord, StandbyRecord, VolumeRef
 from node.app_data.backups.restore_locks import RestoreLocks
 from node.app_data.volumes.transfer import rsync
 from node.app_data.volumes.transfer.changed_files import send_changed
@@ -39,8 +39,8 @@ from node.runtime.volume_directory import sync_file_system
 from node.runtime.volume_identity import Fingerprint
 from orca.errors import ConflictError, NodeUnreachableError, OrcaError, PeerProtocolError
 from orca.model.ids import NodeId, ProjectName, display_name
-from orca.model.spec import RuntimeKind
-from orca.model.volume_view import MovePhase
+from orca.model.spec.service import RuntimeKind
+from orca.model.volumes.views import MovePhase
 
 if TYPE_CHECKING:
     from node.runtime.docker.volume.paths import ContainerMount

@@ -2,7 +2,7 @@
 
 from collections.abc import Collection, Sequence
 
-from consensus.state.transfer_records import StandbyRecord, Transfer
+from consensus.state.records.volume_transfers import StandbyRecord, Transfer
 from node.app_data.volumes.transfer.context import TransferContext
 from node.app_data.volumes.transfer.local_volumes import LocalVolume, on_disk
 from node.app_data.volumes.transfer.messages import Part

@@ -7,15 +7,15 @@ import trio
 
 from consensus.scheduler.moves.volume_moves import finished_users
 from consensus.state.commands.volume_transfers import ExtendStandby, FailMove, ReportRefresh, SwitchOwner
-from consensus.state.transfer_records import MoveRecord, StandbyRecord
-from consensus.state.volume_groups import added_volumes
+from consensus.state.queries.volumes.groups import added_volumes
+from consensus.state.records.volume_transfers import MoveRecord, StandbyRecord
 from node.app_data.volumes.transfer.context import TransferContext, failure_text
 from node.app_data.volumes.transfer.installation import install_copies
 from node.app_data.volumes.transfer.local_volumes import on_disk
 from node.app_data.volumes.transfer.receiver import open_receiver
 from node.app_data.volumes.transfer.standby_copies import check_not_emptied, is_intact, main_volume, seal_copy
 from node.app_data.volumes.transfer.standby_manifest import Copy, Manifest, load_manifest, manifest_path, save_manifest
-from node.core.proposer import raise_if_rejected
+from node.core.state.proposer import raise_if_rejected
 from orca.errors import ConflictError, OrcaError
 from orca.model.units import WallMs
 

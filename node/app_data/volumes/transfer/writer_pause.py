@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 import trio
 
 from node.app_data.volumes.transfer.local_volumes import on_disk
-from node.runtime.pause_gate import PauseGate
+from node.runtime.pause_lock import PauseGate
 from orca.errors import ConflictError
 from orca.model.units import format_duration
 

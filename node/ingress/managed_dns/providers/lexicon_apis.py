@@ -24,7 +24,7 @@ from node.ingress.managed_dns.providers.interface import (
     record_sets,
     zone_file_values,
 )
-from orca.model.public_address import DnsAccount
+from orca.model.ingress.public_address import DnsAccount
 
 RATE_LIMITED_S: Final = 30.0
 AUTOMATIC_TTL: Final = 1

@@ -13,7 +13,7 @@ import dns.resolver
 from node.ingress.managed_dns.messages import AwaitText, ReadZone, RecordSet
 from node.ingress.managed_dns.providers.interface import ProviderError
 from node.ingress.managed_dns.providers.rfc2136 import primary_address
-from orca.model.public_address import DnsProvider
+from orca.model.ingress.public_address import DnsProvider
 
 WAIT_S: Final = 100.0
 UNVERIFIED_S: Final = 30.0

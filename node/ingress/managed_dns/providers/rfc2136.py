@@ -12,10 +12,10 @@ import dns.update
 import dns.xfr
 import dns.zone
 
-from node.core.listen_addresses import split_host_port
+from node.core.network.listen_addresses import split_host_port
 from node.ingress.managed_dns.messages import RecordChange, RecordSet
 from node.ingress.managed_dns.providers.interface import TIMEOUT_S, ProviderError, Steps, record_sets, zone_file_values
-from orca.model.public_address import DnsAccount
+from orca.model.ingress.public_address import DnsAccount
 
 
 def primary_address(account: DnsAccount) -> tuple[str, int]:

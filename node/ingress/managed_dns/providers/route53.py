@@ -11,7 +11,7 @@ import botocore.session
 
 from node.ingress.managed_dns.messages import RecordChange, RecordSet
 from node.ingress.managed_dns.providers.interface import TIMEOUT_S, ProviderError, Steps, record_sets, zone_file_values
-from orca.model.public_address import DnsAccount
+from orca.model.ingress.public_address import DnsAccount
 
 THROTTLED_S: Final = 2.0
 

@@ -32,10 +32,10 @@ from node.runtime.docker.ownership import (
 )
 from node.runtime.interface import Workload
 from orca.errors import InvalidRequestError
-from orca.model.connectivity import SERVICE_PREFIX, definition_of, network_of
 from orca.model.ids import ClusterId, NodeId
 from orca.model.sources.sent_files import with_files_labels
-from orca.model.spec import ContainerImage, ServiceSpec
+from orca.model.spec.connectivity import SERVICE_PREFIX, definition_of, network_of
+from orca.model.spec.service import ContainerImage, ServiceSpec
 
 _TAGGED: Final = re.compile(r":[^/]+$")
 

@@ -12,7 +12,7 @@ from node.runtime.docker.engine.connection import Engine, Exchange, deadline
 from node.runtime.docker.errors import DockerApiError, as_error
 from orca.errors import InvalidRequestError, NotFoundError, OrcaError
 from orca.model.ids import AllocationId
-from orca.model.replica_path import TAR, ReplicaPath, ReplicaPathKind
+from orca.model.replicas.paths import TAR, ReplicaPath, ReplicaPathKind
 
 SILENCE_MAX_S: Final = 120.0
 WRITE_TIMEOUT_S: Final = 24 * 3600.0

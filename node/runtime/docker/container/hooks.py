@@ -9,7 +9,7 @@ import trio
 from node.runtime.docker.container_state_record import Record
 from node.runtime.docker.engine.sdk_threads import SdkPool
 from node.runtime.docker.errors import DockerApiError
-from orca.model.container_options import Hook
+from orca.model.spec.container_options import Hook
 
 if TYPE_CHECKING:
     import docker

@@ -6,8 +6,8 @@ from typing import Any
 from node.runtime.docker.ownership import owner_labels, volume_name
 from node.runtime.interface import Workload
 from orca.errors import InvalidRequestError
-from orca.model.mount_options import MountOptions
-from orca.model.spec import MountKind, MountSpec
+from orca.model.spec.mount_options import MountOptions
+from orca.model.spec.service import MountKind, MountSpec
 
 
 def mount_fields(workload: Workload, volumes: Mapping[str, str]) -> dict[str, Any]:

@@ -8,7 +8,7 @@ from typing import Any, Final
 
 import trio
 
-from orca.model.core_api_view import MountSpace
+from orca.model.monitoring.views import MountSpace
 
 _THREADS: Final = trio.CapacityLimiter(4)
 """A hung file system keeps each thread that measures it, and must not take those that the rest of the node needs."""

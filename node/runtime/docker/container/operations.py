@@ -21,7 +21,7 @@ from node.runtime.docker.ownership import (
 from node.runtime.docker.volume.legacy_anonymous import keep_image_volumes
 from node.runtime.interface import Workload
 from orca.model.ids import ClusterId, ProjectName, ServiceId, split_service_id
-from orca.model.network_options import PLAIN_NETWORK, NetworkDefinition
+from orca.model.spec.network_options import PLAIN_NETWORK, NetworkDefinition
 
 if TYPE_CHECKING:
     import docker

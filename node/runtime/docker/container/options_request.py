@@ -5,8 +5,8 @@ from typing import Any, Final
 import msgspec
 
 from node.runtime.docker.ownership import LABEL_POST_START, LABEL_PRE_STOP
-from orca.model.container_options import NO_OPTIONS, BlockIo, ContainerOptions, DeviceRequest
-from orca.model.spec import ContainerImage
+from orca.model.spec.container_options import NO_OPTIONS, BlockIo, ContainerOptions, DeviceRequest
+from orca.model.spec.service import ContainerImage
 from orca.specs.container_options import given_options
 
 API_SOCKET: Final = "/var/run/docker.sock"

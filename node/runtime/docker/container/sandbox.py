@@ -21,7 +21,7 @@ from node.runtime.docker.streams.exec import DockerExec, open_exec
 from node.runtime.interface import ExecRequest, Workload
 from orca.errors import ForbiddenError, RuntimeFailedError
 from orca.model.ids import AllocationId, ClusterId, NodeId
-from orca.model.spec import MountKind
+from orca.model.spec.service import MountKind
 
 if TYPE_CHECKING:
     import docker

@@ -17,8 +17,8 @@ from node.runtime.docker.errors import DockerApiError, as_error
 from node.runtime.docker.network.addresses import AddressSource
 from node.runtime.docker.network.request import docker_networks
 from node.runtime.interface import Workload
-from orca.model.connectivity import attachment_of, definition_of
 from orca.model.ids import AllocationId
+from orca.model.spec.connectivity import attachment_of, definition_of
 
 
 class StaticAddresses:

@@ -14,7 +14,7 @@ import trio
 
 from node.runtime.docker.engine.connection import Engine
 from orca.model.ids import AllocationId
-from orca.model.replica_path import TAR
+from orca.model.replicas.paths import TAR
 
 _TAR_BLOCK: Final = bytes(512)
 _MOUNT_S: Final = 5.0

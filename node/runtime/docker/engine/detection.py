@@ -7,8 +7,8 @@ from typing import Any
 from node.runtime.docker.engine.sdk_threads import SdkPool
 from node.runtime.docker.errors import DockerApiError
 from orca.errors import RuntimeFailedError
-from orca.model.container_engine import ContainerEngine
-from orca.model.spec import ExecCheck, ServiceSpec
+from orca.model.nodes.container_engine import ContainerEngine
+from orca.model.spec.service import ExecCheck, ServiceSpec
 
 
 def read_engine(system: Mapping[str, Any]) -> ContainerEngine:

@@ -29,9 +29,9 @@ from node.runtime.image_identity import (
     fingerprint_of_id,
 )
 from node.runtime.interface import Instance, InstanceState, InstanceStats
-from orca.model.allocation import Endpoint, PrepareProgress
 from orca.model.ids import AllocationId, LeaseEpoch, ServiceId, SpecRevision
-from orca.model.spec import Protocol
+from orca.model.replicas.allocation import Endpoint, PrepareProgress
+from orca.model.spec.service import Protocol
 from orca.model.units import WallMs
 
 OUT_OF_MEMORY: Final = "out of memory"

@@ -8,7 +8,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from orca import safe_paths
+from orca.host import safe_paths
 
 _PREFIX: Final = "orca-buildkit-"
 _LOCK_GRACE_S: Final = 60.0

@@ -17,17 +17,17 @@ from typing import Any, BinaryIO, Final
 import msgspec
 import trio
 
-from node.core.listen_addresses import join_host_port
-from node.core.system_calls import create_memory_file
+from node.core.host.system_calls import create_memory_file
+from node.core.network.listen_addresses import join_host_port
 from node.runtime.docker.container.create_request import normalised_image
 from node.runtime.docker.engine.connection import EngineAddress, deadline
 from node.runtime.docker.image.build_directory import BuildDirectory
 from node.runtime.docker.image.context_tree import ContextTree
-from orca.buildx_install import DEBIAN_12_COMMAND
-from orca.child_processes import kill_group, reap
 from orca.errors import InvalidRequestError, RuntimeFailedError
-from orca.model.core_api_view import ImageBuild
-from orca.model.image_reference import DEFAULT_REGISTRY, registry_name
+from orca.host.child_processes import kill_group, reap
+from orca.messages.buildx_install import DEBIAN_12_COMMAND
+from orca.model.images.build_request import ImageBuild
+from orca.model.images.references import DEFAULT_REGISTRY, registry_name
 
 INSTALL_HINT: Final = (
     "For RUN --mount, COPY --chmod, heredocs, $BUILDPLATFORM, $TARGETARCH and build secrets, install the docker CLI "

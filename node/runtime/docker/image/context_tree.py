@@ -16,7 +16,7 @@ import trio
 
 from orca.errors import InvalidRequestError, RuntimeFailedError
 from orca.image_build_fingerprint import bounded_members
-from orca.model.build import CONTEXTS_DIRECTORY
+from orca.model.images.build import CONTEXTS_DIRECTORY
 
 _CHUNK_BYTES: Final = 2**20
 _SECOND_NS: Final = 10**9

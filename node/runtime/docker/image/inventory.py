@@ -28,8 +28,8 @@ from node.runtime.docker.image.ownership_tags import (
 )
 from node.runtime.image_identity import LocalImage, declared_healthcheck, declared_volumes, fingerprint_of_id
 from orca.model.ids import ClusterId, NodeId
-from orca.model.image_pin import ImagePin
-from orca.model.image_reference import parse_reference
+from orca.model.images.pins import ImagePin
+from orca.model.images.references import parse_reference
 
 WALK_TIMEOUT_S: Final = 120.0
 """For the calls in which the engine visits every file of a layer."""

@@ -13,7 +13,7 @@ from collections.abc import Iterable
 from typing import Final, NamedTuple
 
 from node.runtime.image_identity import LocalImage
-from orca.model.image_reference import HOLD_REGISTRY
+from orca.model.images.references import HOLD_REGISTRY
 
 _HOLD: Final = re.compile(rf"{re.escape(HOLD_REGISTRY)}/(.+):([0-9a-f]{{64}})-([0-9a-f]{{12}})-(\d+)")
 _KEEP_SUFFIX: Final = "-kept"

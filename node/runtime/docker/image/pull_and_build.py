@@ -15,7 +15,7 @@ from urllib.parse import urlencode
 import msgspec
 import trio
 
-from node.core.callback_hooks import Hook
+from node.core.tasks.callback_hooks import Hook
 from node.runtime.docker.container.create_request import normalised_image, split_image
 from node.runtime.docker.engine.connection import Engine, deadline
 from node.runtime.docker.engine.response_parser import PullState
@@ -29,13 +29,13 @@ from node.runtime.docker.image.inventory import ImageInventory
 from node.runtime.docker.registry_auth import Login, all_logins, find_login, stored_login
 from node.runtime.interface import Progress
 from orca.errors import ImageNotFoundError, OrcaError, RuntimeFailedError
-from orca.model.allocation import PrepareProgress
-from orca.model.core_api_view import ImageBuild
 from orca.model.ids import ProjectName
-from orca.model.image_pin import ImagePin, short_digest
-from orca.model.image_reference import parse_reference
-from orca.model.registry_credentials import RegistryCredentials
-from orca.model.spec import PullPolicy
+from orca.model.images.build_request import ImageBuild
+from orca.model.images.pins import ImagePin, short_digest
+from orca.model.images.references import parse_reference
+from orca.model.images.registry_credentials import RegistryCredentials
+from orca.model.replicas.allocation import PrepareProgress
+from orca.model.spec.service import PullPolicy
 
 PULL_SILENCE_MAX_S: Final = 300.0
 """Engines report progress several times a second, except while unpacking a huge layer."""

@@ -11,9 +11,9 @@ from node.runtime.docker.network.request import docker_networks
 from node.runtime.docker.network.shared_namespaces import network_owner
 from node.runtime.interface import DnsConfig
 from node.runtime.network_attachment_types import Attachment
-from orca.model.connectivity import network_id
 from orca.model.ids import AllocationId, ClusterId, ProjectName
-from orca.model.spec import ServiceSpec
+from orca.model.spec.connectivity import network_id
+from orca.model.spec.service import ServiceSpec
 
 ADDRESS_WAIT_S: Final = 2.0
 """Wait for an unknown address: a container may send traffic before the engine has reported it."""

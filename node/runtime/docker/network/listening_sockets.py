@@ -6,7 +6,7 @@ from operator import attrgetter
 from pathlib import Path
 from typing import Final
 
-from orca.model.listener import Listener
+from orca.model.replicas.listener import Listener
 
 LISTENERS_MAX: Final = 8
 _LISTEN: Final = "0A"

@@ -19,11 +19,11 @@ from node.runtime.docker.errors import DockerApiError, as_error
 from node.runtime.docker.network.request import docker_networks, network_fields
 from node.runtime.docker.ownership import LABEL_CLUSTER, owner_labels
 from orca.errors import OrcaError, RuntimeFailedError
-from orca.model.connectivity import definition_of, network_id
-from orca.model.container_engine import ContainerEngine
 from orca.model.ids import ClusterId, ProjectName
-from orca.model.network_options import BRIDGE_NAME, PLAIN_NETWORK, NetworkDefinition
-from orca.model.spec import ServiceSpec
+from orca.model.nodes.container_engine import ContainerEngine
+from orca.model.spec.connectivity import definition_of, network_id
+from orca.model.spec.network_options import BRIDGE_NAME, PLAIN_NETWORK, NetworkDefinition
+from orca.model.spec.service import ServiceSpec
 
 if TYPE_CHECKING:
     import docker

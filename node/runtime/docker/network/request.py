@@ -6,7 +6,8 @@ from typing import Any, Final
 import msgspec
 
 from node.runtime.interface import DnsConfig
-from orca.model.connectivity import (
+from orca.model.ids import ProjectName
+from orca.model.spec.connectivity import (
     aliases_in,
     attachment_of,
     definition_of,
@@ -16,10 +17,9 @@ from orca.model.connectivity import (
     options_of,
     replica_names,
 )
-from orca.model.ids import ProjectName
-from orca.model.job_derivation import is_run
-from orca.model.network_options import PLAIN_NETWORK, NetworkDefinition
-from orca.model.spec import ServiceSpec, canonical
+from orca.model.spec.job_derivation import is_run
+from orca.model.spec.network_options import PLAIN_NETWORK, NetworkDefinition
+from orca.model.spec.service import ServiceSpec, canonical
 
 _SERVERS_MAX: Final = 3
 

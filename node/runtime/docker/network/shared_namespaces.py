@@ -11,8 +11,8 @@ from node.runtime.docker.container_state_record import Record
 from node.runtime.docker.ownership import LABEL_JOINS, LABEL_SERVICE, LABEL_SLOT
 from node.runtime.interface import Workload
 from orca.errors import RuntimeFailedError
-from orca.model.connectivity import joined_namespaces
 from orca.model.ids import service_id
+from orca.model.spec.connectivity import joined_namespaces
 
 DISPLACED_EXIT_CODE: Final = 143
 """Reported instead of 0, which would count as the completion of a job."""

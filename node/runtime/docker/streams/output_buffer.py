@@ -12,7 +12,7 @@ from typing import Final
 
 import trio
 
-from node.core.wakeup import Wakeup
+from node.core.tasks.wakeup import Wakeup
 from node.runtime.interface import LogStream
 from orca.client.task_scope import task_scope
 from orca.errors import OrcaError, RuntimeFailedError

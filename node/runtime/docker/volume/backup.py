@@ -33,10 +33,10 @@ from node.runtime.single_file_archive import archive_of_file, has_single_file, i
 from node.runtime.volume_identity import UNLABELLED, Fingerprint
 from node.runtime.volume_place import VolumePlace
 from node.runtime.volume_tar_validation import CHUNK_BYTES, spooled
-from orca import safe_paths
 from orca.errors import ConflictError, NotFoundError
+from orca.host import safe_paths
 from orca.model.ids import AllocationId, ClusterId, NodeId, ProjectName
-from orca.model.mount_options import MountOptions
+from orca.model.spec.mount_options import MountOptions
 
 if TYPE_CHECKING:
     import docker

@@ -15,8 +15,8 @@ from node.runtime.docker.ownership import (
 )
 from node.runtime.docker.volume.names import candidate_names
 from orca.model.ids import ClusterId, ProjectName, ServiceId, split_service_id
-from orca.model.job_derivation import DEPLOY_JOB, ONE_OFF, SCHEDULED
-from orca.model.storage import image_volume_name, is_scratch_path
+from orca.model.spec.job_derivation import DEPLOY_JOB, ONE_OFF, SCHEDULED
+from orca.model.volumes.storage import image_volume_name, is_scratch_path
 
 if TYPE_CHECKING:
     import docker

@@ -11,8 +11,8 @@ from node.runtime.docker.volume.legacy_anonymous import LABEL_ALIAS
 from node.runtime.docker.volume.names import candidate_names
 from orca.errors import RuntimeFailedError
 from orca.model.ids import ClusterId, ProjectName
-from orca.model.mount_options import MountOptions
-from orca.model.spec import MountKind, ServiceSpec
+from orca.model.spec.mount_options import MountOptions
+from orca.model.spec.service import MountKind, ServiceSpec
 
 if TYPE_CHECKING:
     import docker

@@ -7,7 +7,7 @@ import stat
 import time
 from typing import Any, Final
 
-from node.core.system_calls import append_atomically
+from node.core.host.system_calls import append_atomically
 from node.runtime.wasm.wasi.host import running
 from node.runtime.wasm.wasi.path_resolution import os_error, resolve_beneath
 from node.runtime.wasm.wasi.registry import Interface, Resource, WasiError, exported

@@ -15,7 +15,7 @@ from node.runtime.wasm.guest_network import ConnectionLimitError, GuestNetwork, 
 from node.runtime.wasm.wasi.host import running
 from node.runtime.wasm.wasi.registry import Interface, Resource, WasiError, exported
 from node.runtime.wasm.wasi.streams import CHUNK_BYTES, InputStream, OutputStream, PipeInput, PipeOutput, Pollable
-from orca.model.allowed_hosts import Address
+from orca.model.network.allowed_hosts import Address
 
 _LINGER_S: Final = 10.0
 """Time to send what a guest wrote before it closed its socket."""

@@ -7,19 +7,19 @@ from typing import Final
 import trio
 
 from consensus.state.commands.following import RecordTags
-from consensus.state.following_queries import current_tag, followed_specs
-from consensus.state.following_records import FollowedProject, TagRecord
-from node.core.proposer import Proposer
+from consensus.state.queries.updates.following import current_tag, followed_specs
+from consensus.state.records.following import FollowedProject, TagRecord
+from node.core.state.proposer import Proposer
 from node.services.updates.following import policy
 from node.workloads.images.pin_policy import is_same_image
 from node.workloads.images.tag_resolution import DEFAULT_PLATFORM, Depth, ImageLookup, is_outage, query_of
 from orca.errors import ImageNotFoundError, NotAvailableError, OrcaError
-from orca.model.architectures import image_architecture
 from orca.model.ids import NodeId, ProjectName, ServiceId
-from orca.model.image_pin import ImagePin, image_of, pin_of
-from orca.model.image_reference import parse_reference
-from orca.model.node import NodeFacts
-from orca.model.spec import ServiceSpec
+from orca.model.images.pins import ImagePin, image_of, pin_of
+from orca.model.images.references import parse_reference
+from orca.model.nodes.architectures import image_architecture
+from orca.model.nodes.facts import NodeFacts
+from orca.model.spec.service import ServiceSpec
 from orca.model.units import WallMs
 
 CHECK_S: Final = 300.0

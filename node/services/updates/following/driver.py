@@ -10,15 +10,15 @@ from msgspec.structs import replace
 
 from consensus.scheduler.context import SchedulingContext
 from consensus.state.commands.following import RecordTags
-from consensus.state.following_queries import new_images, updater_limit
-from consensus.state.following_records import NewImages
-from consensus.state.releases import services_of
-from consensus.state.update_queries import running_update
+from consensus.state.queries.services.releases import services_of
+from consensus.state.queries.updates.following import new_images, updater_limit
+from consensus.state.queries.updates.status import running_update
+from consensus.state.records.following import NewImages
 from node.api.caller import Caller
 from node.cluster.secrets.spec_credentials import SpecCredentials
-from node.core.node_clock import doubted_jump_ms
-from node.core.proposer import Proposer
-from node.core.wakeup import Wakeup
+from node.core.clock.node_clock import doubted_jump_ms
+from node.core.state.proposer import Proposer
+from node.core.tasks.wakeup import Wakeup
 from node.services.host_access_policy import check_confined
 from node.services.updates.following import policy
 from node.services.updates.following.checker import TagChecker
@@ -26,10 +26,10 @@ from node.services.updates.following.views import LAPSED
 from node.services.updates.obstacles import passing_obstacle
 from node.workloads.images.deploy_pinning import Deployer
 from orca.errors import ConflictError, ForbiddenError, OrcaError
-from orca.model.core_api_view import ChangeReply
+from orca.model.access.roles_and_ca_states import ApiRole
+from orca.model.deploys.requests import ChangeReply
 from orca.model.ids import ProjectName, RequestId
-from orca.model.image_pin import pin_of
-from orca.model.roles_and_ca_states import ApiRole
+from orca.model.images.pins import pin_of
 from orca.model.units import WallMs
 from orca.model.updates.progress import RehearsalRequest
 

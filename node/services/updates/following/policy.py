@@ -5,13 +5,13 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
-from consensus.state.following_queries import current_tag, followed_specs, new_images
-from consensus.state.following_records import FollowedProject, NewImage, TagRecord
+from consensus.state.queries.updates.following import current_tag, followed_specs, new_images
+from consensus.state.records.following import FollowedProject, NewImage, TagRecord
 from node.services.updates.following.versions import is_downgrade, is_older
 from node.workloads.images.pin_policy import is_same_image
 from orca.model.ids import ProjectName, ServiceId
-from orca.model.image_pin import ImagePin, image_of, pin_of
-from orca.model.spec import ScheduleSpec, ServiceSpec
+from orca.model.images.pins import ImagePin, image_of, pin_of
+from orca.model.spec.service import ScheduleSpec, ServiceSpec
 from orca.model.units import WallMs
 from orca.model.updates.setting import UpdateMode
 from orca.specs.cron_schedule import next_after

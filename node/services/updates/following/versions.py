@@ -7,9 +7,9 @@ The answer only ever holds an image back, so a wrong label cannot choose what ru
 import re
 from typing import Final
 
-from consensus.state.following_records import NewImage
-from consensus.state.records import ServiceRecord
-from orca.model.image_pin import pin_of
+from consensus.state.records.following import NewImage
+from consensus.state.records.services import ServiceRecord
+from orca.model.images.pins import pin_of
 
 _VERSION: Final = re.compile(
     r"(?:[a-z-]+[-_./ ])?v?(?:\d+:)?"  # a word such as `release-`, and Debian's epoch

@@ -1,16 +1,16 @@
 """Describe the images that a project follows. No I/O."""
 
 from consensus.state.cluster import ClusterState
-from consensus.state.following_queries import current_tag, updater_limit, why_not_followed
-from consensus.state.records import ServiceRecord
-from consensus.state.releases import services_of
-from consensus.state.update_queries import running_update
+from consensus.state.queries.services.releases import services_of
+from consensus.state.queries.updates.following import current_tag, updater_limit, why_not_followed
+from consensus.state.queries.updates.status import running_update
+from consensus.state.records.services import ServiceRecord
 from node.services.updates.following.policy import PlannedUpdate, is_unconfirmed
 from node.services.updates.following.versions import is_downgrade
 from node.workloads.images.pin_policy import previous_of
-from orca.backup_times import format_time
+from orca.messages.times import format_time
 from orca.model.ids import ProjectName
-from orca.model.image_pin import image_of, pin_of
+from orca.model.images.pins import image_of, pin_of
 from orca.model.units import WallMs, format_duration
 from orca.model.updates.following import FollowedImage, ImageState
 from orca.model.updates.progress import UPDATE_STEPS

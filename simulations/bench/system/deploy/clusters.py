@@ -23,10 +23,10 @@ import msgspec
 
 from node.runtime.docker.container.create_request import create_body
 from node.runtime.interface import Workload
-from orca.model.core_api_view import DeployRequest
+from orca.model.deploys.requests import DeployRequest
 from orca.model.ids import AllocationId, ClusterId, NodeId, ServiceId, ServiceName, SpecRevision
-from orca.model.rollout_settings import DeploySpec
-from orca.model.spec import (
+from orca.model.spec.rollout import DeploySpec
+from orca.model.spec.service import (
     ContainerImage,
     HttpCheck,
     PortSpec,

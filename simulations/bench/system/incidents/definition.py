@@ -4,7 +4,7 @@ import importlib
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from orca.model.alert import CauseKind
+from orca.model.alerts.views import CauseKind
 from simulations.bench.system.incidents.services import Service
 
 SETS = {

@@ -6,8 +6,8 @@ import subprocess
 import tempfile
 from pathlib import Path
 
-from orca.model.rollout_settings import DeploySpec
-from orca.model.spec import ContainerImage, PortSpec, PullPolicy, ServiceSpec
+from orca.model.spec.rollout import DeploySpec
+from orca.model.spec.service import ContainerImage, PortSpec, PullPolicy, ServiceSpec
 from simulations.bench.docker_sandbox import until
 from simulations.bench.node_process import NodeProcess, free_port, route_of
 from tests.support.local_cluster import Cluster

@@ -11,7 +11,7 @@ if __name__ == "__main__":
 
 from node.agent import agent
 from node.workloads.runtime_factory import Runtimes
-from orca.model.spec import RuntimeKind
+from orca.model.spec.service import RuntimeKind
 from tests.support.fakes.runtime import FakeEngine, FakeRuntime, Script
 
 

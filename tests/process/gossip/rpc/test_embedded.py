@@ -17,7 +17,7 @@ from gossip.membership_interface import EventReceived, MembershipEvent, MemberSt
 from gossip.rpc.embedded import GossipMembership
 from gossip.rpc.server import RpcServer
 from gossip.swim_and_serf_messages import Address
-from node.core.clock_and_ids import SystemClock
+from node.core.clock.real_clock import SystemClock
 from orca.errors import InvalidRequestError
 from tests.support.contracts.membership import MEMBERSHIP_CHECKS, SEALED_CHECKS, Check, Recorder, run_check
 from tests.support.gossip.live.member import PROFILE

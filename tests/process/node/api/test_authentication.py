@@ -12,8 +12,8 @@ from node.api.server import ApiListen
 from orca.client import Credentials, NodeAddress, open_client, plain_reads
 from orca.errors import ForbiddenError, UnauthorizedError
 from orca.http import unix_connector
-from orca.model.core_api_view import DeployRequest
-from orca.model.roles_and_ca_states import ApiRole, Author
+from orca.model.access.roles_and_ca_states import ApiRole, Author
+from orca.model.deploys.requests import DeployRequest
 from tests.support.node.api.fake_node import REPLICA, FakeControl, spec
 from tests.support.node.api.raw import Told, ask, converse, make_api, parse, serving
 

@@ -9,7 +9,7 @@ from node.api.caller import Caller
 from node.api.dashboard import assets
 from node.api.dashboard.sessions import CODE_TTL_S, PER_ACTOR_MAX, SESSION_TTL_S, Sessions
 from orca.errors import NotAvailableError
-from orca.model.roles_and_ca_states import ApiRole
+from orca.model.access.roles_and_ca_states import ApiRole
 from tests.support.node.api.fake_node import FakeControl
 from tests.support.node.api.raw import ask, serving
 

@@ -11,9 +11,9 @@ from node.api.permissions import Scope
 from node.api.routing import BodyKind, Route
 from node.workloads.replica_selector import PlacedReplica
 from orca.errors import NotLeaderError
-from orca.model.core_api_view import DeployRequest
+from orca.model.access.roles_and_ca_states import ApiRole, Author
+from orca.model.deploys.requests import DeployRequest
 from orca.model.ids import AllocationId, ServiceId
-from orca.model.roles_and_ca_states import ApiRole, Author
 from tests.support.node.api.endpoints import ROUTES
 from tests.support.node.api.fake_node import NODE, REPLICA, FakeControl, event, spec
 from tests.support.node.api.raw import Answer, Told, ask, serving

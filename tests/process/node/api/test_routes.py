@@ -13,8 +13,10 @@ import trio
 from node.api.server import ApiListen
 from orca.errors import AddressInUseError, OrcaError
 from orca.http import listen_unix, unix_connector
-from orca.model.core_api_view import DeployRequest, EventsReply, LogRecord, ServiceReply
-from orca.model.roles_and_ca_states import Author
+from orca.model.access.roles_and_ca_states import Author
+from orca.model.deploys.requests import DeployRequest
+from orca.model.monitoring.views import EventsReply, LogRecord
+from orca.model.services.views import ServiceReply
 from tests.support.node.api.fake_node import NODE, WEB, FakeControl, event, spec
 from tests.support.node.api.raw import ask, converse, make_api, parse, serving
 

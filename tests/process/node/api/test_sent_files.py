@@ -2,7 +2,7 @@
 
 import pytest
 
-from orca.model.roles_and_ca_states import ApiRole
+from orca.model.access.roles_and_ca_states import ApiRole
 from tests.support.node.api.fake_node import FakeControl, spec
 from tests.support.node.api.raw import ask, serving
 

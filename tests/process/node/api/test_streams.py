@@ -9,10 +9,11 @@ import trio
 import trio.testing
 
 from node.api.streaming_responses import KEEP_ALIVE
-from orca.model.core_api_view import DeployRequest, ScaleRequest, ServicesReply
-from orca.model.event import NodeEvent
+from orca.model.access.roles_and_ca_states import Author
+from orca.model.deploys.requests import DeployRequest, ScaleRequest
+from orca.model.events import NodeEvent
 from orca.model.ids import ServiceId
-from orca.model.roles_and_ca_states import Author
+from orca.model.services.views import ServicesReply
 from tests.support.node.api.fake_node import WEB, FakeControl, event, spec
 from tests.support.node.api.raw import serve_in_memory, serving
 

@@ -12,7 +12,7 @@ from node.api.server import ApiListen
 from node.cluster.pki.tls_credentials import pem_of
 from orca.client import Credentials, ExecOutput, NodeAddress, find_credentials, open_client, parse_address, plain_reads
 from orca.errors import InvalidRequestError, NodeUnreachableError, UnauthorizedError
-from orca.model.roles_and_ca_states import ApiRole
+from orca.model.access.roles_and_ca_states import ApiRole
 from tests.support.node.api.fake_node import REPLICA, FakeControl
 from tests.support.node.api.raw import serving
 from tests.support.node.cluster.pki.cluster import Member

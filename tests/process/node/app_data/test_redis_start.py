@@ -13,7 +13,7 @@ import pytest
 from msgspec.structs import replace
 
 from node.app_data.redis.container import with_append_only_file
-from orca.model.spec import ContainerImage
+from orca.model.spec.service import ContainerImage
 from tests.recorded.recordings import REDIS
 from tests.support.consensus.scheduler.failover_world import app
 from tests.support.waiting import until

@@ -15,8 +15,8 @@ from node.app_data.pool.member_store import RECORD, MemberStore, read_record
 from node.app_data.pool.prerequisites import missing_prerequisite
 from node.app_data.pool.set_aside import SetAsideArea
 from node.app_data.replication.receiver import Receiver
-from node.core.clock_and_ids import SystemIds
-from orca.model.failover import SnapshotId
+from node.core.clock.real_clock import SystemIds
+from orca.model.failover.reports import SnapshotId
 from tests.recorded.pool_images import NODES, POOL_BYTES, STEP_MS, describe_files, shipping, unmount, write_version
 from tests.recorded.recordings import JOURNALS, POOLS
 

@@ -5,7 +5,7 @@ import socket
 
 import pytest
 
-from node.core.trace_spans import SPANS_MAX, TraceParent, Tracer, read_traceparent
+from node.core.monitoring.trace_spans import SPANS_MAX, TraceParent, Tracer, read_traceparent
 from node.monitoring.otlp.sdk_adapter import Collector
 from tests.process.node.monitoring.otlp.collector import attributes, collecting
 from tests.support.node.proxy.proxy_world import TrioClock, proxy_world

@@ -3,13 +3,13 @@
 import pytest
 from msgspec.structs import replace
 
-from node.core.clock_and_ids import boot_clock
+from node.core.clock.real_clock import boot_clock
 from node.ingress.managed_dns.driver import execute_plan
 from node.ingress.managed_dns.messages import RecordChange, RecordSet
 from node.ingress.managed_dns.zone_plan import ZoneGoal, ZonePlan
 from node.ingress.managed_dns.zone_session import zone_session
 from orca.errors import NotAvailableError
-from orca.model.public_address import DnsAccount, DnsProvider
+from orca.model.ingress.public_address import DnsAccount, DnsProvider
 from tests.support.dns_apis import running_api
 from tests.support.knot import ZONE, needs_knot, running_knot
 

@@ -14,7 +14,7 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from consensus.state.allocation_table import AllocationTable
+from consensus.state.tables.allocations import AllocationTable
 from node.app_data.pool import btrfs, subvolumes
 from node.app_data.pool.file_system import PoolLocation
 from node.app_data.pool.prerequisites import missing_prerequisite

@@ -12,7 +12,7 @@ import pytest
 import trio
 from msgspec.structs import replace
 
-from node.core.replica_connection import replica_socket
+from node.core.network.replica_connection import replica_socket
 from node.ingress.gate.held_packets import HeldPackets
 from node.network import netlink
 from node.network.packet_hold.plan import Plan
@@ -22,7 +22,7 @@ from node.network.packet_hold.rules import IPV4, IPV6, Rules
 from node.network.packet_hold.tables import BUFFER_BYTES, Table, delete_tables, write_tables
 from node.proxy.holding.confirmation_queue import ConfirmationQueue, Confirmers
 from node.proxy.transport.epoll_reactor import Reactor
-from orca.model.failover import WriteHold
+from orca.model.failover.settings import WriteHold
 from tests.support.hosts.network import entered
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0 or not shutil.which("nft"), reason="needs root and nftables")

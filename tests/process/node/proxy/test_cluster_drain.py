@@ -15,7 +15,7 @@ from node.proxy.routing.cluster_drain import ClusterDrain
 from node.proxy.routing.route_table import RoutedService, Target, build_route_table
 from node.proxy.server import ProxyServer
 from orca.model.ids import AllocationId, LogIndex, NodeId, ServiceId
-from orca.model.spec import RouteSpec
+from orca.model.spec.service import RouteSpec
 from tests.process.node.proxy.test_server import CLOSING_GET
 from tests.support.node.mesh.credentials import TrustedCluster
 from tests.support.node.proxy.proxy_world import Peer, TrioClock, proxy_world, until

@@ -25,7 +25,7 @@ import trio
 
 from node.proxy.routing.route_table import Target
 from orca.model.ids import AllocationId
-from orca.model.route_rules import RouteRules
+from orca.model.spec.route_rules import RouteRules
 from tests.process.node.proxy.tls_world import show
 from tests.support.certificates import TestAuthority
 from tests.support.node.proxy.proxy_world import Peer, World, length_of, proxy_world

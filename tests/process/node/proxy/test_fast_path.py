@@ -17,8 +17,8 @@ import trio
 
 from node.proxy.limits import ProxyLimits
 from orca.model.ids import SpecRevision
-from orca.model.route_rules import RateSpec, RedirectSpec, RouteRules
-from orca.model.spec import RouteSpec
+from orca.model.spec.route_rules import RateSpec, RedirectSpec, RouteRules
+from orca.model.spec.service import RouteSpec
 from orca.model.units import Bytes
 from tests.process.node.proxy.test_route_policy import joined
 from tests.process.node.proxy.test_server import CLOSING_GET, GET

@@ -17,7 +17,7 @@ from node.monitoring.timeseries.request_rates import TrafficMetrics
 from node.proxy import request_metrics
 from node.proxy.access_log import open_access_log
 from node.runtime.wasm.http_server import Limits
-from orca.model.route_rules import RouteRules
+from orca.model.spec.route_rules import RouteRules
 from tests.process.node.proxy import test_mesh_tunnels as mesh
 from tests.process.node.proxy.test_http2 import speak
 from tests.process.node.proxy.test_output_gate import HOLD

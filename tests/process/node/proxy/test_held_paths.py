@@ -8,8 +8,8 @@ import trio
 from msgspec.structs import replace
 
 from node.proxy.serving.fast_parser import PlainReader
-from orca.model.failover import HELD_METHODS
-from orca.model.route_rules import AskSpec, RouteRules
+from orca.model.failover.settings import HELD_METHODS
+from orca.model.spec.route_rules import AskSpec, RouteRules
 from tests.process.node.ingress.test_gate_permits import needs_pool, owner  # noqa: F401 - a fixture
 from tests.process.node.proxy.test_output_gate import (
     CHUNKED,
@@ -187,7 +187,7 @@ async def test_no_byte_of_a_large_body_overtakes_its_confirmation(world_with, is
 
 
 async def test_head_and_body_that_arrive_apart_share_a_confirmation(world_with, monkeypatch):
-    monkeypatch.setattr("node.proxy.output_gate.READ_AHEAD_S", 60)
+    monkeypatch.setattr("node.proxy.output_hold.READ_AHEAD_S", 60)
     monkeypatch.setattr("node.proxy.holding.confirmations.READ_AHEAD_S", 60)
     stream, pieces = streaming(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n")
     async with world_with(stream) as (world, _):
@@ -206,7 +206,7 @@ async def test_truncated_response_of_which_nothing_was_sent_becomes_an_error(wor
         await peer.head()
         await peer.send(b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nsaved")
 
-    monkeypatch.setattr("node.proxy.output_gate.READ_AHEAD_S", 60)
+    monkeypatch.setattr("node.proxy.output_hold.READ_AHEAD_S", 60)
     monkeypatch.setattr("node.proxy.holding.confirmations.READ_AHEAD_S", 60)
     async with world_with(truncate) as (world, _):
         assert await status_without_standby(world, request()) == b"502"

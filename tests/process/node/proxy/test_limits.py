@@ -13,8 +13,8 @@ from node.proxy.serving.fast_path_upstream import EXPIRE_INTERVAL_S
 from node.proxy.transport.listening_sockets import open_listeners
 from orca.errors import AddressInUseError
 from orca.model.ids import ServiceId
-from orca.model.route_rules import RouteRules
-from orca.model.spec import RouteSpec
+from orca.model.spec.route_rules import RouteRules
+from orca.model.spec.service import RouteSpec
 from tests.support.node.proxy.proxy_world import OK, Peer, TrioClock, proxy_world, simple, until
 
 GET = b"GET / HTTP/1.1\r\nHost: a.org\r\n\r\n"

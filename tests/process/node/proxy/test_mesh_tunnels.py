@@ -17,9 +17,9 @@ from node.proxy.routing.route_table import Target
 from node.proxy.transport.datagram_relay import datagram_pair, relay_datagrams
 from node.proxy.transport.mesh_tunnels import RemoteReplicas
 from orca.errors import RuntimeUnavailableError
-from orca.model.allocation import Endpoint
 from orca.model.ids import AllocationId, NodeId
-from orca.model.spec import Protocol
+from orca.model.replicas.allocation import Endpoint
+from orca.model.spec.service import Protocol
 from tests.support.apps import port_clients, port_server
 from tests.support.node.mesh.credentials import TrustedCluster
 from tests.support.ports import free_port

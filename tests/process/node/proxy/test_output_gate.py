@@ -15,9 +15,9 @@ from msgspec.structs import replace
 from node.proxy.routing.route_table import Preview
 from node.runtime.wasm.http_server import Limits
 from orca.errors import NotAvailableError
-from orca.model.failover import HELD_METHODS, WriteHold
-from orca.model.route_rules import RouteRules
-from orca.model.spec import RouteSpec
+from orca.model.failover.settings import HELD_METHODS, WriteHold
+from orca.model.spec.route_rules import RouteRules
+from orca.model.spec.service import RouteSpec
 from tests.process.node.proxy import test_mesh_tunnels as mesh
 from tests.process.node.proxy.test_http2 import speak
 from tests.process.node.proxy.test_wasm_direct_calls import NOWHERE, inside_world

@@ -9,8 +9,8 @@ from msgspec.structs import replace
 from node.proxy.limits import ProxyLimits
 from node.proxy.serving import tls_listener
 from node.proxy.transport.upstream_pool import SILENCE_MS, UpstreamPool, dial_local
-from orca.model.ingress import RelayedPort
-from orca.model.spec import RouteSpec
+from orca.model.spec.ingress import RelayedPort
+from orca.model.spec.service import RouteSpec
 from tests.process.node.proxy.test_held_streams import client_hello, record_clients
 from tests.process.node.proxy.test_output_gate import HOLD, Standby, has_nothing
 from tests.process.node.proxy.test_tcp_passthrough import reach

@@ -5,7 +5,7 @@ import pytest
 
 from node.proxy.routing.sni_table import Chain, build_certificate_table
 from orca.model.ids import SpecRevision
-from orca.model.route_rules import RouteRules
+from orca.model.spec.route_rules import RouteRules
 from tests.process.node.proxy.tls_world import CLOSING_GET, GET, connect, show
 from tests.support.certificates import TestAuthority
 from tests.support.node.proxy.proxy_world import proxy_world

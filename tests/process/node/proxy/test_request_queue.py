@@ -5,7 +5,7 @@ import trio
 import trio.testing
 
 from node.proxy.routing.outlier_detection import STREAK
-from orca.model.route_rules import AskSpec, RouteRules
+from orca.model.spec.route_rules import AskSpec, RouteRules
 from tests.process.node.proxy.test_server import CLOSING_GET, GET, refused_target
 from tests.support.node.proxy.proxy_world import OK, Peer, proxy_world, until
 

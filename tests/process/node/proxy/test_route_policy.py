@@ -11,13 +11,13 @@ from pathlib import Path
 import pytest
 import trio
 
-from node.core.tls_key_loading import load_chain
+from node.core.host.tls_key_loading import load_chain
 from node.proxy.access.basic_auth import matches
 from node.proxy.routing.route_policy import cookie_of
 from orca.errors import NotAvailableError
 from orca.model.ids import ServiceId
-from orca.model.route_rules import AskSpec, RateSpec, RedirectSpec, RouteRules
-from orca.model.spec import RouteSpec
+from orca.model.spec.route_rules import AskSpec, RateSpec, RedirectSpec, RouteRules
+from orca.model.spec.service import RouteSpec
 from orca.model.units import Bytes
 from tests.support.certificates import TestAuthority
 from tests.support.node.proxy.proxy_world import OK, Peer, World, length_of, proxy_world, simple, until

@@ -6,7 +6,7 @@ import trio
 from node.proxy.limits import ProxyLimits
 from node.proxy.routing.route_table import Target
 from orca.model.ids import AllocationId, NodeId
-from orca.model.spec import RouteSpec
+from orca.model.spec.service import RouteSpec
 from tests.support.node.proxy.proxy_world import OK, Handler, Peer, length_of, proxy_world, until
 
 GET = b"GET / HTTP/1.1\r\nHost: a.org\r\n\r\n"

@@ -7,13 +7,13 @@ from typing import Any
 import pytest
 import trio
 
-from node.core.tls_key_loading import chain_file
+from node.core.host.tls_key_loading import chain_file
 from node.proxy.limits import ProxyLimits
 from node.proxy.routing.route_table import RoutedService, Target, build_route_table
 from node.proxy.transport.proxy_protocol import make_proxy_header, read_proxy_header
 from orca.model.ids import AllocationId, ServiceId
-from orca.model.ingress import RelayedPort
-from orca.model.spec import RouteSpec
+from orca.model.spec.ingress import RelayedPort
+from orca.model.spec.service import RouteSpec
 from tests.process.node.proxy.tls_world import CLOSING_GET, connect, show
 from tests.support.certificates import TestAuthority
 from tests.support.node.proxy.proxy_world import OK, Peer, World, proxy_world, until

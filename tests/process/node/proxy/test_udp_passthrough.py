@@ -12,8 +12,8 @@ from node.proxy.routing.route_table import RoutedService, Target, build_route_ta
 from node.proxy.serving import udp_passthrough
 from node.proxy.transport.datagram_relay import datagram_pair, relay_datagrams
 from orca.model.ids import AllocationId, ServiceId
-from orca.model.ingress import RelayedPort
-from orca.model.spec import Protocol
+from orca.model.spec.ingress import RelayedPort
+from orca.model.spec.service import Protocol
 from tests.support.node.proxy.proxy_world import World, proxy_world, until
 from tests.support.ports import free_port
 

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from node.proxy import output_gate, upload_window
 from node.proxy.limits import ProxyLimits
 from node.proxy.transport.buffered_socket import READ_BYTES
-from orca.model.route_rules import RouteRules
+from orca.model.spec.route_rules import RouteRules
 from tests.process.node.proxy.test_http2 import speak
 from tests.process.node.proxy.test_output_gate import CHUNKED, HOLD, Standby, has_nothing, request, serve
 from tests.process.node.proxy.test_workers import crewed_world, wait_until_applied, wait_until_both_listen

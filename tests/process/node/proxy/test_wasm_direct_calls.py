@@ -12,7 +12,7 @@ from node.runtime.wasm.guest_threads import Call, Outcome, Pool, Ticker
 from node.runtime.wasm.http_server import Limits, Listener
 from node.runtime.wasm.wagi import Request, Response, parse_response
 from orca.model.ids import AllocationId
-from orca.model.route_rules import RouteRules
+from orca.model.spec.route_rules import RouteRules
 from tests.support.node.proxy.proxy_world import World, proxy_world, until
 
 REPLICA = AllocationId("alloc-a")

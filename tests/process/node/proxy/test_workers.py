@@ -18,8 +18,8 @@ import pytest
 import trio
 import trio.testing
 
-from node.core.acme_challenge import ChallengeResponse, ChallengeType
-from node.core.trace_spans import Span, Tracer
+from node.core.ingress.acme_challenge import ChallengeResponse, ChallengeType
+from node.core.monitoring.trace_spans import Span, Tracer
 from node.proxy.acme_challenges import FILE_PATH, PROTOCOL
 from node.proxy.ingress_startup import make_proxy
 from node.proxy.routing.route_table import Target
@@ -32,7 +32,7 @@ from node.proxy.workers.accept_balancing import shared_counts
 from node.proxy.workers.messages import Begin, NodeMessage
 from orca.config import NodeConfig, ProxySection
 from orca.model.ids import AllocationId, NodeId
-from orca.model.route_rules import RateSpec, RouteRules
+from orca.model.spec.route_rules import RateSpec, RouteRules
 from tests.process.node.proxy.test_http2 import speak
 from tests.process.node.proxy.tls_world import CLOSING_GET, GET, connect, show
 from tests.support.certificates import TestAuthority

@@ -15,8 +15,8 @@ from node.runtime.docker import DockerLimits, DockerRuntime
 from node.runtime.interface import Workload
 from orca.errors import ImageNotFoundError, RuntimeFailedError
 from orca.model.ids import AllocationId, ClusterId, NodeId, ProjectName, ServiceName, SpecRevision
-from orca.model.image_pin import CONTENT_PREFIX, ImageOrigin, ImagePin, with_pin
-from orca.model.spec import ContainerImage, PortSpec, ServiceSpec
+from orca.model.images.pins import CONTENT_PREFIX, ImageOrigin, ImagePin, with_pin
+from orca.model.spec.service import ContainerImage, PortSpec, ServiceSpec
 from orca.model.units import Instant, WallMs
 from tests.support.images import WEB_IMAGE, remove_by_label
 

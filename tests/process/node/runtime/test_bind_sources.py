@@ -7,15 +7,15 @@ import tarfile
 import pytest
 import trio
 
-from consensus.state.transfer_records import VolumeRef
+from consensus.state.records.volume_transfers import VolumeRef
 from node.app_data.volumes.transfer import changed_files, rsync
 from node.app_data.volumes.transfer.local_volumes import disk_usage
 from node.runtime.bind_sources import BindSources
 from node.runtime.volume_directory import VolumeDirectory
 from node.runtime.wasm.volume_backup import WasmVolumeData
 from orca.errors import ConflictError
-from orca.model.mount_options import MountOptions
-from orca.model.spec import ContainerImage, MountKind, MountSpec, ServiceSpec
+from orca.model.spec.mount_options import MountOptions
+from orca.model.spec.service import ContainerImage, MountKind, MountSpec, ServiceSpec
 from tests.process.node.app_data.volumes.transfer.pair import local_volumes
 
 

@@ -23,7 +23,7 @@ from node.runtime.docker.errors import DockerApiError
 from node.runtime.interface import InstanceExited, InstanceState, RuntimeStateChanged
 from orca.errors import InvalidConfigError, RuntimeFailedError, RuntimeUnavailableError
 from orca.model.ids import ClusterId, NodeId
-from orca.model.spec import PortSpec
+from orca.model.spec.service import PortSpec
 from tests.process.node.runtime.docker_subject import DockerSubject, RealClock
 from tests.support.contracts.runtime import PATIENCE_S, Recorder, ignore_progress, launch, running
 from tests.support.images import docker, engine_answers, ensure_image, why_no_docker

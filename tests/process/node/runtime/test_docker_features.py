@@ -28,7 +28,7 @@ from orca.errors import (
     RuntimeFailedError,
 )
 from orca.model.ids import BlobDigest, NodeId, ServiceName
-from orca.model.spec import FileSpec, LogSpec, MountKind, MountSpec, PortSpec, Resources, Ulimit
+from orca.model.spec.service import FileSpec, LogSpec, MountKind, MountSpec, PortSpec, Resources, Ulimit
 from orca.model.units import Bytes, MilliCpu
 from tests.process.node.runtime.docker_subject import DockerSubject, docker_subject
 from tests.support.contracts.runtime import PATIENCE_S, collect, ignore_progress, launch, run_command, running

@@ -13,8 +13,8 @@ import trio
 from node.runtime.docker.image import durability as image_durability
 from node.runtime.interface import Workload
 from orca.errors import ImageNotFoundError, RuntimeFailedError
-from orca.model.core_api_view import ImageBuild
-from orca.model.spec import PullPolicy
+from orca.model.images.build_request import ImageBuild
+from orca.model.spec.service import PullPolicy
 from tests.process.node.runtime.docker_subject import DockerSubject, docker_subject, pinned_workload
 from tests.support.contracts.runtime import PATIENCE_S, ignore_progress, launch, running
 from tests.support.images import busybox_tar, docker, ensure_image, why_no_docker

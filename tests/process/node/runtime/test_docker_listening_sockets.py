@@ -6,7 +6,7 @@ from pathlib import Path
 
 from node.runtime.docker.network import listening_sockets
 from node.runtime.docker.network.listening_sockets import read_listeners
-from orca.model.listener import Listener, listeners_note, noted_listeners
+from orca.model.replicas.listener import Listener, listeners_note, noted_listeners
 
 
 def test_listening_sockets_are_found_and_connections_are_not(monkeypatch):

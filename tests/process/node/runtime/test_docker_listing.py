@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from node.workloads.singletons.watchdog import Engine
-from orca.model.spec import MountSpec
+from orca.model.spec.service import MountSpec
 from tests.process.node.runtime.docker_subject import docker_subject
 from tests.support.contracts.runtime import running
 from tests.support.images import DEFAULT_SOCKET, docker, ensure_image, why_no_docker

@@ -11,7 +11,7 @@ from node.store.event_log import BUFFER_MAX, EventLog
 from node.store.lmdb_environment import Environment
 from node.store.transaction import Database, WriteView
 from orca.errors import InvalidRequestError, StoreFullError
-from orca.model.event import EventKind, NodeEvent
+from orca.model.events import EventKind, NodeEvent
 from orca.model.ids import AllocationId, NodeId, ServiceId
 from orca.model.units import WallMs
 

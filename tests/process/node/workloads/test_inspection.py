@@ -10,7 +10,7 @@ import trio
 from node.workloads.inspection.messages import Page
 from node.workloads.inspection.pages import fetch_page
 from node.workloads.inspection.sqlite_files import describe_sqlite_files
-from orca.model.allocation import Endpoint
+from orca.model.replicas.allocation import Endpoint
 from orca.model.updates.findings import PageFinding
 
 RESPONSES = {

@@ -9,8 +9,8 @@ import pytest
 
 from node.runtime.docker.network.resolv_conf import ResolvConfFiles
 from node.workloads.preview_replicas import as_preview_of
-from orca.model.connectivity import options_of, with_options
-from orca.model.spec import MountKind, MountSpec
+from orca.model.spec.connectivity import options_of, with_options
+from orca.model.spec.service import MountKind, MountSpec
 from tests.support.consensus.desired_state import make_spec
 
 

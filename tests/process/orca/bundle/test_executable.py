@@ -35,7 +35,7 @@ print(ssl.create_default_context().cert_store_stats()["x509_ca"])
 """
 FETCH_WITH = {
     "ssl": "import sys, urllib.request; urllib.request.urlopen(sys.argv[1])",
-    "urllib3": "import orca.host_trust as t, requests, sys; t.trust_host_authorities(); requests.get(sys.argv[1])",
+    "urllib3": "import orca.host.host_trust as t, requests, sys; t.trust_host_authorities(); requests.get(sys.argv[1])",
 }
 GREET_WITH_BINARY_NAME = r"""
 import contextlib, ssl

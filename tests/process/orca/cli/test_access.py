@@ -10,10 +10,10 @@ import pytest
 from orca.cli.main import run
 from orca.commands.api_token_create_and_find import NewApiToken, find_api_token
 from orca.errors import AmbiguousNameError, NotFoundError
-from orca.model.api_token import parse_api_token
+from orca.model.access.api_token import parse_api_token
+from orca.model.access.api_tokens_and_audit import ApiTokenView, AuditReply
+from orca.model.access.roles_and_ca_states import ApiRole
 from orca.model.ids import TokenId
-from orca.model.roles_and_ca_states import ApiRole
-from orca.model.token_audit_view import ApiTokenView, AuditReply
 from orca.model.units import WallMs
 from tests.process.orca.cli.test_cli import orca
 from tests.support.node.api.fake_node import FakeControl

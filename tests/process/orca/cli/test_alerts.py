@@ -5,8 +5,8 @@ from collections.abc import AsyncGenerator
 import pytest
 import trio
 
-from orca.model.core_api_view import DeployRequest
-from orca.model.roles_and_ca_states import Author
+from orca.model.access.roles_and_ca_states import Author
+from orca.model.deploys.requests import DeployRequest
 from tests.process.node.alerts.endpoints.test_alerts import LOOP
 from tests.process.orca.cli.test_cli import orca
 from tests.support.node.api.crash_loop import crashing

@@ -15,9 +15,9 @@ import trio
 
 from node.runtime.interface import ExecRequest
 from orca.errors import ConflictError
-from orca.model.allocation import Phase
-from orca.model.core_api_view import AllocationsReply, RolloutState, ServicesReply, ServiceView
 from orca.model.ids import ProjectName, ServiceId
+from orca.model.replicas.allocation import Phase
+from orca.model.services.views import AllocationsReply, RolloutState, ServicesReply, ServiceView
 from tests.support import fork_server
 from tests.support.node.api.fake_node import REPLICA, WEB, FakeControl, event, spec
 from tests.support.node.api.raw import serving

@@ -12,7 +12,7 @@ from orca.cli.command_group import CommandGroup
 from orca.cli.shell import complete
 from orca.commands import name_resolution
 from orca.errors import AmbiguousNameError
-from orca.model.core_api_view import RolloutState
+from orca.model.services.views import RolloutState
 from orca.repl.cluster_cache import ClusterCache
 from tests.process.orca.cli.test_cli import Story
 from tests.support.node.api.raw import serving

@@ -9,7 +9,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from orca.model.token_and_ca_view import AuthoritiesReply, NodeRemoval, TokenReply, TokensReply
+from orca.model.access.join_tokens_and_cas import AuthoritiesReply, NodeRemoval, TokenReply, TokensReply
 from tests.process.orca.cli.test_cli import orca
 from tests.support.node.api.fake_node import FakeControl
 from tests.support.node.api.raw import serving

@@ -24,8 +24,9 @@ from orca.errors import (
     ProposalLostError,
     RuntimeFailedError,
 )
-from orca.model.core_api_view import DeployRequest, ImageBuild
+from orca.model.deploys.requests import DeployRequest
 from orca.model.ids import AllocationId, BlobDigest, RequestId, ServiceId, SpecRevision
+from orca.model.images.build_request import ImageBuild
 from tests.support.node.api.fake_node import NODE, REPLICA, WEB, FakeControl, event, spec
 from tests.support.node.api.raw import serving
 

@@ -13,7 +13,7 @@ import trio
 from node.api.server import ApiListen
 from orca.client import NodeAddress, open_client, plain_reads
 from orca.errors import NodeUnreachableError, NotFoundError, OrcaError, PeerProtocolError
-from orca.model.core_api_view import DeployRequest
+from orca.model.deploys.requests import DeployRequest
 from orca.model.ids import ServiceId
 from tests.support.node.api.fake_node import WEB, FakeControl, spec
 from tests.support.node.api.raw import serving

@@ -15,7 +15,7 @@ from node.runtime.docker.image.context_tree import ContextTree
 from orca.commands.build_context import context_entries
 from orca.commands.build_requests import request_of
 from orca.commands.build_upload import archive_chunks
-from orca.model.build import BuildSpec
+from orca.model.images.build import BuildSpec
 from tests.support.docker_compose import write_files
 
 pytestmark = pytest.mark.docker

@@ -17,7 +17,7 @@ import trio
 from node.alerts.local_model.driver import LocalModel
 from node.alerts.local_model.grammar import one_of
 from node.alerts.local_model.messages import Completion
-from node.core.clock_and_ids import SystemClock
+from node.core.clock.real_clock import SystemClock
 from orca.config import AiSection
 from orca.errors import InvalidRequestError, NotFoundError
 from orca.weights.download import DEFAULT, LARGE, SMALL, Source, choose_files, default_source, get_model, named_source

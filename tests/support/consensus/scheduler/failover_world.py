@@ -5,14 +5,15 @@ from msgspec.structs import replace
 from consensus.scheduler.planner import make_plan
 from consensus.state.commands import AdmitNode
 from consensus.state.commands.base import SCHEMA
-from consensus.state.failover_records import FailoverPhase
+from consensus.state.records.failover import FailoverPhase
 from consensus.verdict.views import views_with_protection
 from node.services.views import service_view
-from orca.model.allocation import DesiredStatus, Phase
-from orca.model.core_api_view import ServicesReply
-from orca.model.failover import ChangeReport, CopyReport, FailoverSpec, PoolReport, SnapshotId
+from orca.model.failover.reports import ChangeReport, CopyReport, PoolReport, SnapshotId
+from orca.model.failover.settings import FailoverSpec
 from orca.model.postgres import Priority
-from orca.model.spec import MountSpec, RouteSpec
+from orca.model.replicas.allocation import DesiredStatus, Phase
+from orca.model.services.views import ServicesReply
+from orca.model.spec.service import MountSpec, RouteSpec
 from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.scheduler.fake_world import make_node
 from tests.support.node.scheduling import Admitted

@@ -13,17 +13,17 @@ from consensus.scheduler.planner import Plan, Planner, make_plan
 from consensus.scheduler.reconciliation.allocation_health import healthy_after_ms, is_healthy
 from consensus.scheduler.reconciliation.staged_rollout import desired_new_replicas
 from consensus.scheduler.reconciliation.update_order import effective_order
-from consensus.state.tracked_table import TrackedTable
-from consensus.state.transfer_queries import switching_volumes
-from orca.model.allocation import TERMINAL_PHASES, Allocation, AllocationStatus, DesiredStatus, Phase
-from orca.model.core_api_view import RolloutState
-from orca.model.gpu import GpuFacts
+from consensus.state.queries.volume_transfers import switching_volumes
+from consensus.state.tables.tracked import TrackedTable
 from orca.model.ids import AllocationId, NodeId, ServiceId
-from orca.model.node import NodeFacts, RuntimeState
-from orca.model.rollout_settings import UpdateOrder
-from orca.model.spec import RuntimeKind
-from orca.model.storage import written_volumes
+from orca.model.nodes.facts import NodeFacts, RuntimeState
+from orca.model.replicas.allocation import TERMINAL_PHASES, Allocation, AllocationStatus, DesiredStatus, Phase
+from orca.model.services.views import RolloutState
+from orca.model.spec.gpu import GpuFacts
+from orca.model.spec.rollout import UpdateOrder
+from orca.model.spec.service import RuntimeKind
 from orca.model.units import Bytes, MilliCpu, WallMs
+from orca.model.volumes.storage import written_volumes
 from tests.support.consensus.desired_state import Cluster, CountingIds
 
 

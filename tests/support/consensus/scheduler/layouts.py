@@ -8,9 +8,9 @@ from consensus.verdict.views import views_with_protection
 from gossip.swim.config import ORCA
 from node.services.node_loss.report import predict_losses
 from node.services.node_loss.scenario import ClusterFacts
-from orca.model.connectivity import network_of, with_network
-from orca.model.network_options import NetworkDefinition
-from orca.model.node import NodeAddresses
+from orca.model.nodes.facts import NodeAddresses
+from orca.model.spec.connectivity import network_of, with_network
+from orca.model.spec.network_options import NetworkDefinition
 from tests.support.consensus.scheduler.failover_world import FailoverWorld, app
 from tests.support.consensus.scheduler.fake_world import make_node
 

@@ -7,7 +7,7 @@ from consensus.state.cluster import CertificateRecord, NodeRecord, Outcome
 from consensus.state.commands import AdmitNode, Change, CreateJoinToken, RedeemJoinToken
 from consensus.state.commands.base import SCHEMA
 from orca.model.ids import NodeId, RequestId, TokenId
-from orca.model.node import NodeAddresses
+from orca.model.nodes.facts import NodeAddresses
 from orca.model.units import WallMs
 from tests.support.consensus.desired_state import Cluster
 

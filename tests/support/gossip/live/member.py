@@ -16,7 +16,7 @@ from gossip.serf import Left, QueryReceived, UserEventReceived
 from gossip.serf.member_table import MemberStatus
 from gossip.swim import LOCAL, JoinEnded, JoinRequested, SwimConfig
 from gossip.swim_and_serf_messages import Address
-from node.core.clock_and_ids import SystemClock
+from node.core.clock.real_clock import SystemClock
 from tests.support.serf_agent import HOST, SEEN_S
 
 PROFILE = msgspec.structs.replace(LOCAL, stream_timeout_s=20.0)

@@ -5,12 +5,12 @@ import hashlib
 import trio
 
 from consensus.state.cluster import ApiTokenRecord, ClusterState
-from consensus.state.handlers.tokens import api_token_problem
+from consensus.state.handlers.access.tokens import api_token_problem
 from orca.errors import NotFoundError, UnauthorizedError
-from orca.model.api_token import ApiToken, make_api_token
+from orca.model.access.api_token import ApiToken, make_api_token
+from orca.model.access.api_tokens_and_audit import ApiTokenView, CreateApiTokenRequest
+from orca.model.access.roles_and_ca_states import ApiRole, Author, TokenGrant
 from orca.model.ids import ProjectName, RequestId, TokenId
-from orca.model.roles_and_ca_states import ApiRole, Author, TokenGrant
-from orca.model.token_audit_view import ApiTokenView, CreateApiTokenRequest
 from orca.model.units import WallMs
 
 

@@ -2,7 +2,7 @@
 
 import msgspec
 
-from orca.model.event import EventKind, Severity
+from orca.model.events import EventKind, Severity
 from orca.model.ids import AllocationId, ServiceId
 from orca.model.units import WallMs
 from tests.support.node.api.fake_node import FakeControl, event

@@ -26,7 +26,7 @@ from node.app_data.endpoints.backup_repository import RepositoryEndpoints
 from node.app_data.endpoints.backups import BackupEndpoints
 from node.app_data.endpoints.compose_projects import ComposeProjectEndpoints
 from node.app_data.endpoints.earlier_files import EarlierFileEndpoints
-from node.app_data.endpoints.switchover import SwitchoverEndpoints
+from node.app_data.endpoints.failover import SwitchoverEndpoints
 from node.app_data.endpoints.volume_backups import VolumeEndpoints
 from node.app_data.endpoints.volumes import VolumeAdminEndpoints
 from node.app_data.volumes.api_operations import ProjectFiles, StorageService
@@ -41,8 +41,8 @@ from node.cluster.endpoints.shared_domains import SharedDomainEndpoints
 from node.cluster.endpoints.sso import SsoEndpoints
 from node.cluster.secrets.project_variables import VariableStore
 from node.cluster.sso.operations import SingleSignOn
-from node.core.observed_state import ObservedTable
-from node.core.open_alerts import OpenAlerts
+from node.core.alerts.open_alerts import OpenAlerts
+from node.core.state.observed_state import ObservedTable
 from node.ingress.endpoints.certificates import CertificateEndpoints
 from node.ingress.endpoints.dashboard_domain import DashboardDomainEndpoints
 from node.ingress.endpoints.public_address import PublicAddressEndpoints

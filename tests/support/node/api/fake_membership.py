@@ -5,7 +5,7 @@ from collections.abc import Callable
 from gossip.serf import RotationEnded, RotationStep
 from orca.errors import InvalidRequestError
 from orca.model.ids import NodeId
-from orca.model.member_view import GossipReply, KeyReport, MemberState, MemberView
+from orca.model.nodes.members import GossipReply, KeyReport, MemberState, MemberView
 
 
 class FakeMembership:

@@ -7,7 +7,7 @@ import msgspec
 import trio
 
 from node.alerts.event_retention import RetainedEvents
-from node.core.redaction import Redact, without_secrets
+from node.core.secrets.redaction import Redact, without_secrets
 from node.monitoring.timeseries.aggregation import Recorder
 from node.monitoring.timeseries.reader import SeriesReader
 from node.runtime.interface import ExecRequest
@@ -15,33 +15,21 @@ from node.services.previews.preparation import PreparedDeploy
 from node.workloads.images.deploy_pinning import CLUSTER, Deployer
 from node.workloads.replica_selector import PlacedReplica, ReplicaSelector
 from orca.errors import ConflictError, NotFoundError, RuntimeFailedError, RuntimeUnavailableError
-from orca.model.core_api_view import (
-    AllocationsReply,
-    AllocationView,
+from orca.model.access.api_tokens_and_audit import AuditView
+from orca.model.access.roles_and_ca_states import Author
+from orca.model.deploys.plans import PlanReply, ServicePlan
+from orca.model.deploys.requests import (
     ChangeAction,
     ChangeReply,
     ChangeRequest,
     DeployRequest,
-    EventsReply,
     HistoryReply,
-    ImageBuild,
-    LogRecord,
-    NodeView,
-    Observation,
     RevisionView,
     RollbackRequest,
-    RolloutState,
-    RolloutView,
     ScaleRequest,
     ServiceChange,
-    ServiceReply,
-    ServicesReply,
-    ServiceView,
-    StatsView,
-    StatusReply,
 )
-from orca.model.doctor import DoctorReply
-from orca.model.event import CLUSTER_KINDS, EventKind, NodeEvent
+from orca.model.events import CLUSTER_KINDS, EventKind, NodeEvent
 from orca.model.ids import (
     AllocationId,
     ClusterId,
@@ -53,14 +41,26 @@ from orca.model.ids import (
     SpecRevision,
     StateRevision,
 )
-from orca.model.node import NodeFacts
-from orca.model.node_loss_view import NodeLossReply
-from orca.model.plan_view import PlanReply, ServicePlan
-from orca.model.quorum_view import QuorumReply
-from orca.model.roles_and_ca_states import Author
-from orca.model.route_view import MaintenanceRequest, RouteView
-from orca.model.spec import ContainerImage, ServiceSpec
-from orca.model.token_audit_view import AuditView
+from orca.model.images.build_request import ImageBuild
+from orca.model.ingress.routes import MaintenanceRequest, RouteView
+from orca.model.monitoring.doctor import DoctorReply
+from orca.model.monitoring.views import EventsReply, LogRecord, StatsView
+from orca.model.nodes.facts import NodeFacts
+from orca.model.nodes.loss import NodeLossReply
+from orca.model.nodes.quorum import QuorumReply
+from orca.model.observation import Observation
+from orca.model.services.views import (
+    AllocationsReply,
+    AllocationView,
+    NodeView,
+    RolloutState,
+    RolloutView,
+    ServiceReply,
+    ServicesReply,
+    ServiceView,
+    StatusReply,
+)
+from orca.model.spec.service import ContainerImage, ServiceSpec
 from orca.model.units import Bytes, MilliCpu, WallMs
 from tests.support.node.api.access import FakeTokens
 from tests.support.node.api.blobs import FakeBlobs, FakeMetrics, NoGit

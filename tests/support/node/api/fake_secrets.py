@@ -3,11 +3,11 @@
 from collections.abc import Mapping
 
 from orca.errors import NotFoundError
-from orca.model.core_api_view import ServiceChange
+from orca.model.access.roles_and_ca_states import Author
+from orca.model.deploys.requests import ServiceChange
 from orca.model.ids import NodeId, ProjectName, RequestId, SecretId, StateRevision
-from orca.model.registry_view import RegistryLoginView
-from orca.model.roles_and_ca_states import Author
-from orca.model.secret_view import SecretView
+from orca.model.images.registries import RegistryLoginView
+from orca.model.secrets.views import SecretView
 from orca.model.units import WallMs
 
 

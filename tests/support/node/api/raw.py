@@ -16,7 +16,7 @@ from node.api.dispatcher import Dispatcher
 from node.api.local_access.policy import LoopbackTrust
 from node.api.peer_client import Connector
 from node.api.server import Api, ApiAddresses, ApiListen
-from node.core.clock_and_ids import SystemClock, SystemIds
+from node.core.clock.real_clock import SystemClock, SystemIds
 from orca.http import HttpLimits
 from tests.support.node.api.endpoints import Endpoints
 from tests.support.node.api.fake_node import FakeControl

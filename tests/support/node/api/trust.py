@@ -3,10 +3,7 @@
 import msgspec
 
 from orca.errors import ConflictError, NotFoundError, RemovedError
-from orca.model.core_api_view import Observation
-from orca.model.ids import NodeId, StateRevision, TokenId
-from orca.model.roles_and_ca_states import Author, AuthorityState
-from orca.model.token_and_ca_view import (
+from orca.model.access.join_tokens_and_cas import (
     AuthoritiesReply,
     AuthorityView,
     CreateTokenRequest,
@@ -15,6 +12,9 @@ from orca.model.token_and_ca_view import (
     TokenReply,
     TokensReply,
 )
+from orca.model.access.roles_and_ca_states import Author, AuthorityState
+from orca.model.ids import NodeId, StateRevision, TokenId
+from orca.model.observation import Observation
 from orca.model.units import WallMs
 
 MADE = f"orca-{'a' * 26}-bbbbbbbb-{'c' * 26}"

@@ -16,7 +16,7 @@ from node.proxy.server import ProxyServer
 from node.proxy.transport.listening_sockets import open_listeners
 from node.proxy.transport.udp_port import DatagramPort, open_datagram_ports
 from orca.model.ids import AllocationId, ServiceId, SpecRevision
-from orca.model.spec import RouteSpec
+from orca.model.spec.service import RouteSpec
 from orca.model.units import Instant, WallMs
 
 Handler = Callable[["Peer"], Awaitable[None]]

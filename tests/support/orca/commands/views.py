@@ -2,17 +2,6 @@
 
 from typing import Any
 
-from orca.model.allocation import DesiredStatus, Endpoint, Phase
-from orca.model.core_api_view import (
-    AllocationView,
-    IngressView,
-    NodeView,
-    Observation,
-    RolloutState,
-    RolloutView,
-    ServiceView,
-    StatusReply,
-)
 from orca.model.ids import (
     AllocationId,
     ClusterId,
@@ -23,8 +12,19 @@ from orca.model.ids import (
     SpecRevision,
     StateRevision,
 )
-from orca.model.node import NodeFacts, RuntimeState
-from orca.model.spec import RouteSpec, RuntimeKind
+from orca.model.nodes.facts import NodeFacts, RuntimeState
+from orca.model.observation import Observation
+from orca.model.replicas.allocation import DesiredStatus, Endpoint, Phase
+from orca.model.services.views import (
+    AllocationView,
+    IngressView,
+    NodeView,
+    RolloutState,
+    RolloutView,
+    ServiceView,
+    StatusReply,
+)
+from orca.model.spec.service import RouteSpec, RuntimeKind
 from orca.model.units import Bytes, MilliCpu, WallMs
 
 NOW_MS = WallMs(1_700_000_000_000)

@@ -2,9 +2,10 @@
 
 from msgspec.structs import replace
 
-from consensus.state.failover_records import FailoverGroup
-from consensus.state.transfer_records import VolumeRef
-from orca.model.failover import FailoverSpec, SnapshotId
+from consensus.state.records.failover import FailoverGroup
+from consensus.state.records.volume_transfers import VolumeRef
+from orca.model.failover.reports import SnapshotId
+from orca.model.failover.settings import FailoverSpec
 
 VERSION, EPOCH, MOUNT = 9, 5, "mount-a"
 _GROUP = FailoverGroup(

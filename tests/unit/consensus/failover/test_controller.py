@@ -4,10 +4,10 @@ import pytest
 from msgspec.structs import replace
 
 from consensus.state.commands.failover import SwitchProject
-from orca.model.allocation import DesiredStatus
-from orca.model.failover import CopyFault
-from orca.model.job_derivation import one_off_of
-from orca.model.spec import ServiceMode
+from orca.model.failover.reports import CopyFault
+from orca.model.replicas.allocation import DesiredStatus
+from orca.model.spec.job_derivation import one_off_of
+from orca.model.spec.service import ServiceMode
 from tests.support.consensus.scheduler.failover_world import FailoverWorld, app
 
 

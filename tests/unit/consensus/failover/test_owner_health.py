@@ -4,12 +4,12 @@ import pytest
 from msgspec.structs import replace
 
 from consensus.scheduler.failover.owner_health import FAILED_TRIAL_MS
-from node.app_data.failover_events import FailoverEvents
-from node.app_data.pool_members.start_gate import StartGate
-from orca.model.allocation import Phase
-from orca.model.event import EventKind
-from orca.model.failover import CopyFault
-from orca.model.spec import RuntimeKind
+from node.app_data.failover.events import FailoverEvents
+from node.app_data.pool_members.start_guard import StartGate
+from orca.model.events import EventKind
+from orca.model.failover.reports import CopyFault
+from orca.model.replicas.allocation import Phase
+from orca.model.spec.service import RuntimeKind
 from tests.support.consensus.scheduler.failover_world import ALONE, SETTING, FailoverWorld, app
 
 STUCK = {"is_stuck": True, "following": (), "is_confirmed": False}

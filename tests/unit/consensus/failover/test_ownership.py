@@ -3,8 +3,9 @@
 import pytest
 
 from consensus.failover.ownership import PATIENCE_MS, SILENCE_MS, Evidence, advance, in_quorum
-from consensus.state.failover_records import FailoverPhase
-from orca.model.failover import CopyFault, CopyReport, FailoverSpec, SnapshotId
+from consensus.state.records.failover import FailoverPhase
+from orca.model.failover.reports import CopyFault, CopyReport, SnapshotId
+from orca.model.failover.settings import FailoverSpec
 from orca.model.postgres import Priority
 from tests.unit.consensus.failover.groups import EPOCH, VERSION, group
 

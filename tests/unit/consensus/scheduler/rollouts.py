@@ -2,10 +2,10 @@
 
 from typing import Any
 
-from orca.model.allocation import DesiredStatus
-from orca.model.core_api_view import RolloutState
 from orca.model.ids import ServiceName
-from orca.model.spec import (
+from orca.model.replicas.allocation import DesiredStatus
+from orca.model.services.views import RolloutState
+from orca.model.spec.service import (
     DependencyCondition,
     DependencySpec,
     HttpCheck,

@@ -5,11 +5,11 @@ from msgspec.structs import replace
 
 from consensus.scheduler.placement.feasible import check_static_fit
 from consensus.scheduler.placement.node_snapshot import snapshot_nodes
-from consensus.state.host_ties import host_tie
-from orca.model.architectures import linux_architectures
-from orca.model.image_pin import ImagePin, with_pin
-from orca.model.job_derivation import job_of
-from orca.model.spec import ImageOrigin, PlacementSpec, PortSpec, ServiceMode, template_hash
+from consensus.state.queries.services.host_ties import host_tie
+from orca.model.images.pins import ImagePin, with_pin
+from orca.model.nodes.architectures import linux_architectures
+from orca.model.spec.job_derivation import job_of
+from orca.model.spec.service import ImageOrigin, PlacementSpec, PortSpec, ServiceMode, template_hash
 from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.scheduler.failover_world import FailoverWorld, app
 from tests.support.consensus.scheduler.fake_world import make_node

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from consensus.scheduler.autoscaling import DOWN_S, TOLERANCE, UP_S, Load, Scaler
 from orca.model.ids import ServiceId
-from orca.model.scaling import ScaleSpec
+from orca.model.spec.scaling import ScaleSpec
 from orca.model.units import Instant
 
 WEB = ServiceId("default/web")

@@ -6,11 +6,11 @@ from msgspec.structs import replace
 from consensus.scheduler.failover.call_gaps import CallGaps
 from consensus.scheduler.failover.service_gaps import service_gaps
 from consensus.state.commands.base import SCHEMA
-from orca.model.ingress import IngressSpec, RelayedPort
-from orca.model.job_derivation import ONE_OFF, job_of
-from orca.model.network_options import NetworkDefinition, NetworkOptions
-from orca.model.route_rules import RouteRules
-from orca.model.spec import PortSpec, WasmModule
+from orca.model.spec.ingress import IngressSpec, RelayedPort
+from orca.model.spec.job_derivation import ONE_OFF, job_of
+from orca.model.spec.network_options import NetworkDefinition, NetworkOptions
+from orca.model.spec.route_rules import RouteRules
+from orca.model.spec.service import PortSpec, WasmModule
 from tests.support.consensus.scheduler.failover_world import FailoverWorld, app
 
 WEB = app(routes=())

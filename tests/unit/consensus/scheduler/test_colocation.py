@@ -7,10 +7,10 @@ from consensus.scheduler.placement_explanation import node_verdicts
 from consensus.state.commands import CordonNode, DrainNode, Reservation, ReserveVolumes
 from node.app_data.volumes.bind_planner import plan_storage
 from node.runtime.bind_source_inspection import PathInfo, PathKind
-from orca.model.connectivity import following, with_network, with_options
-from orca.model.job_derivation import DEPLOY_JOB, job_of
-from orca.model.spec import PlacementSpec, PortSpec, Resources
-from orca.model.storage import local_volumes
+from orca.model.spec.connectivity import following, with_network, with_options
+from orca.model.spec.job_derivation import DEPLOY_JOB, job_of
+from orca.model.spec.service import PlacementSpec, PortSpec, Resources
+from orca.model.volumes.storage import local_volumes
 from tests.support.consensus.desired_state import make_spec
 from tests.unit.consensus.scheduler.three_nodes import GROUPS, ThreeNodes, volumes
 from tests.unit.node.app_data.volumes.cluster import bind

@@ -6,11 +6,11 @@ import msgspec
 import pytest
 
 from consensus.scheduler.placement.relocation_policy import RESTART_GRACE_MS
-from orca.model.allocation import Phase
-from orca.model.gpu import GpuRequest
 from orca.model.ids import NodeId
-from orca.model.node import RuntimeState
-from orca.model.spec import Resources, RuntimeKind, ServiceMode, SingletonSpec
+from orca.model.nodes.facts import RuntimeState
+from orca.model.replicas.allocation import Phase
+from orca.model.spec.gpu import GpuRequest
+from orca.model.spec.service import Resources, RuntimeKind, ServiceMode, SingletonSpec
 from orca.model.units import WallMs
 from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.scheduler.fake_world import gpus, make_node

@@ -4,11 +4,11 @@ import pytest
 from msgspec.structs import replace
 
 from consensus.verdict import driver as verdict_driver
-from orca.model.connectivity import following, with_network
-from orca.model.failover import FailoverSpec
-from orca.model.network_options import NetworkAttachment
+from orca.model.failover.settings import FailoverSpec
 from orca.model.postgres import PostgresSpec
-from orca.model.spec import ContainerImage
+from orca.model.spec.connectivity import following, with_network
+from orca.model.spec.network_options import NetworkAttachment
+from orca.model.spec.service import ContainerImage
 from tests.support.consensus.scheduler.failover_world import app
 from tests.support.consensus.scheduler.layouts import cluster, deploy, doctor, service, status, staying_down
 from tests.unit.node.services.test_failover_predictions import plan

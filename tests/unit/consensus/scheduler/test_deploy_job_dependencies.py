@@ -2,9 +2,9 @@
 
 import pytest
 
-from orca.model.core_api_view import RolloutState
-from orca.model.rollout_settings import JobSpec
-from orca.model.spec import DependencyCondition, DependencySpec
+from orca.model.services.views import RolloutState
+from orca.model.spec.rollout import JobSpec
+from orca.model.spec.service import DependencyCondition, DependencySpec
 from tests.support.consensus.desired_state import make_spec
 from tests.unit.consensus.scheduler.three_nodes import ThreeNodes
 

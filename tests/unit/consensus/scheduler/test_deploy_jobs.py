@@ -7,12 +7,13 @@ import pytest
 from consensus.scheduler.context import build_context
 from consensus.scheduler.placement_explanation import explain_allocation
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
-from orca.model.allocation import DesiredStatus, Phase
-from orca.model.core_api_view import ChangeAction, RolloutState
+from orca.model.deploys.requests import ChangeAction
 from orca.model.ids import ServiceId, ServiceName
-from orca.model.job_derivation import DEPLOY_JOB
-from orca.model.rollout_settings import DeployStrategy, JobSpec
-from orca.model.spec import RestartPolicy, RestartSpec, ScheduleSpec, ServiceMode
+from orca.model.replicas.allocation import DesiredStatus, Phase
+from orca.model.services.views import RolloutState
+from orca.model.spec.job_derivation import DEPLOY_JOB
+from orca.model.spec.rollout import DeployStrategy, JobSpec
+from orca.model.spec.service import RestartPolicy, RestartSpec, ScheduleSpec, ServiceMode
 from orca.model.units import WallMs
 from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.scheduler.fake_world import World

@@ -6,12 +6,13 @@ from consensus.failover.ownership import RETRY_MS, STEP_DOWN_MS
 from consensus.scheduler.failover.status import failover_views, uses_failover
 from consensus.scheduler.failover.volumes import gathering_moves
 from consensus.state.commands.failover import SwitchProject
-from orca.model.failover import ChangeReport, CopyFault, FailoverSpec
-from orca.model.failover_view import FailoverState, TakeoverView
-from orca.model.mount_options import MountOptions
+from orca.messages.takeover_window import describe_window
+from orca.model.failover.reports import ChangeReport, CopyFault
+from orca.model.failover.settings import FailoverSpec
+from orca.model.failover.views import FailoverState, TakeoverView
 from orca.model.postgres import Priority
-from orca.model.spec import MountSpec, PlacementSpec
-from orca.takeover_window import describe_window
+from orca.model.spec.mount_options import MountOptions
+from orca.model.spec.service import MountSpec, PlacementSpec
 from tests.support.consensus.scheduler.failover_world import ALONE, FailoverWorld, app
 
 

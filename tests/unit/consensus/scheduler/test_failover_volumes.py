@@ -8,14 +8,14 @@ from consensus.scheduler.failover.volumes import failover_projects
 from consensus.state.commands import ConfirmVolume, RemoveService, ReportMissingVolume
 from consensus.state.commands.failover import RecordSetAside
 from consensus.state.commands.volume_transfers import RemoveVolume
-from consensus.state.failover_records import EMPTIED, UNATTACHED
-from consensus.state.transfer_records import Cleanup, LeftoverRecord, VolumeRef
+from consensus.state.records.failover import EMPTIED, UNATTACHED
+from consensus.state.records.volume_transfers import Cleanup, LeftoverRecord, VolumeRef
 from node.app_data.backups.restore_target import check_pooled_target
 from node.app_data.pool.volume_changes import check_separate
 from orca.errors import ConflictError
-from orca.model.allocation import DesiredStatus, Phase
-from orca.model.failover import FailoverSpec, HistorySpec
-from orca.model.spec import MountKind, MountSpec, PlacementSpec
+from orca.model.failover.settings import FailoverSpec, HistorySpec
+from orca.model.replicas.allocation import DesiredStatus, Phase
+from orca.model.spec.service import MountKind, MountSpec, PlacementSpec
 from tests.support.consensus.scheduler.failover_world import FailoverWorld, app
 
 DATA = MountSpec(target="/data", source="data")

@@ -4,10 +4,11 @@ import pytest
 
 from consensus.state.commands import DrainNode
 from node.services.request_to_command import plan_services
-from orca.model.allocation import Health, Phase
-from orca.model.core_api_view import ChangeAction, DeployRequest, RolloutState
-from orca.model.healthcheck import Healthcheck
-from orca.model.spec import DependencyCondition, DependencySpec, RestartPolicy, RestartSpec, ServiceMode
+from orca.model.deploys.requests import ChangeAction, DeployRequest
+from orca.model.replicas.allocation import Health, Phase
+from orca.model.services.views import RolloutState
+from orca.model.spec.healthcheck import Healthcheck
+from orca.model.spec.service import DependencyCondition, DependencySpec, RestartPolicy, RestartSpec, ServiceMode
 from tests.support.consensus.desired_state import make_spec
 from tests.support.node.scheduling import Admitted
 from tests.unit.consensus.scheduler.test_relocation_policy import ABC, order, running, where

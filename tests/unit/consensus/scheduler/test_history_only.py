@@ -8,17 +8,18 @@ from consensus.scheduler.failover.switchover import switchovers_left
 from consensus.state.commands import DrainNode
 from consensus.state.commands.failover import SwitchProject
 from consensus.state.commands.restores import ForgetReplacedData
-from consensus.state.replicated_data.lookup import replicated_data, transfer_conflict
-from node.app_data.endpoints.switchover import choose_owner
-from node.app_data.failover_events import FailoverEvents
+from consensus.state.queries.replicated_data.lookup import replicated_data, transfer_conflict
+from node.app_data.endpoints.failover import choose_owner
+from node.app_data.failover.events import FailoverEvents
 from node.app_data.pool.member_record import MemberRecord
 from node.services.deploy_warnings import protection_warnings
 from orca.cli.output.failover import summary_line
 from orca.errors import ConflictError
-from orca.model.allocation import DesiredStatus
-from orca.model.failover import CopyFault, FailoverSpec, HistorySpec
-from orca.model.failover_view import FailoverState
+from orca.model.failover.reports import CopyFault
+from orca.model.failover.settings import FailoverSpec, HistorySpec
+from orca.model.failover.views import FailoverState
 from orca.model.postgres import SwitchoverRequest
+from orca.model.replicas.allocation import DesiredStatus
 from tests.support.consensus.scheduler.failover_world import FailoverWorld, app
 from tests.support.node.restores import RestoreWorld
 

@@ -12,9 +12,9 @@ from consensus.state.commands import (
     StopService,
 )
 from node.services.views import service_view
-from orca.model.allocation import Phase
-from orca.model.core_api_view import RolloutState
-from orca.model.spec import DependencyCondition, DependencySpec, PlacementSpec, RestartPolicy, RestartSpec
+from orca.model.replicas.allocation import Phase
+from orca.model.services.views import RolloutState
+from orca.model.spec.service import DependencyCondition, DependencySpec, PlacementSpec, RestartPolicy, RestartSpec
 from tests.support.consensus.desired_state import make_spec
 from tests.unit.consensus.volume_cluster import VolumeCluster, database
 

@@ -5,10 +5,10 @@ import itertools
 from msgspec.structs import replace
 
 from node.network.dns.names import NameIndex, queries_for
-from orca.model.connectivity import with_network
-from orca.model.network_options import NetworkAttachment
 from orca.model.references.resolution import ServiceNames
-from orca.model.spec import ContainerImage
+from orca.model.spec.connectivity import with_network
+from orca.model.spec.network_options import NetworkAttachment
+from orca.model.spec.service import ContainerImage
 from tests.support.consensus.scheduler.layouts import cluster, deploy, service
 from tests.unit.node.network.dns.test_resolver import Names
 

@@ -1,9 +1,9 @@
 """A service follows the one whose namespace it joins, and never overlaps with itself on a host resource."""
 
 from consensus.state.commands import DrainNode
-from orca.model.connectivity import following, with_network, with_options
-from orca.model.container_options import DeviceRequest
-from orca.model.spec import PlacementSpec
+from orca.model.spec.connectivity import following, with_network, with_options
+from orca.model.spec.container_options import DeviceRequest
+from orca.model.spec.service import PlacementSpec
 from tests.support.consensus.desired_state import make_spec
 from tests.unit.node.app_data.volumes.cluster import Cluster
 

@@ -5,18 +5,12 @@ from typing import Any
 import pytest
 
 from consensus.state.commands.base import SCHEMA
-from consensus.state.records import NodeRecord
-from orca.model.core_api_view import RolloutState
-from orca.model.gpu import GpuRequest
+from consensus.state.records.nodes import NodeRecord
 from orca.model.ids import NodeId, ServiceId
-from orca.model.node import RuntimeState
-from orca.model.spec import (
-    PlacementSpec,
-    PortSpec,
-    Resources,
-    RuntimeKind,
-    ServiceSpec,
-)
+from orca.model.nodes.facts import RuntimeState
+from orca.model.services.views import RolloutState
+from orca.model.spec.gpu import GpuRequest
+from orca.model.spec.service import PlacementSpec, PortSpec, Resources, RuntimeKind, ServiceSpec
 from orca.model.units import Bytes, MilliCpu, WallMs
 from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.scheduler.fake_world import World, gpus, make_node

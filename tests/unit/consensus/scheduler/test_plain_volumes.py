@@ -3,14 +3,15 @@
 import pytest
 
 from consensus.state.commands.services_and_plans import RemoveServices
-from consensus.state.transfer_records import Cleanup
-from consensus.state.volume_groups import owners
+from consensus.state.queries.volumes.groups import owners
+from consensus.state.records.volume_transfers import Cleanup
 from node.agent.uninstall import uninstall_report
 from orca.cli.systemd.uninstall import _dependent_projects
 from orca.commands.down import _wait_for_plain_volumes
 from orca.errors import ConflictError
-from orca.model.allocation import Phase
-from orca.model.failover import ChangeReport, FailoverSpec
+from orca.model.failover.reports import ChangeReport
+from orca.model.failover.settings import FailoverSpec
+from orca.model.replicas.allocation import Phase
 from tests.support.consensus.scheduler.failover_world import FailoverWorld, PlanningClient, app
 from tests.support.postgres_site import Site
 

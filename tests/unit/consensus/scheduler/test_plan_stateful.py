@@ -7,11 +7,11 @@ from hypothesis import HealthCheck, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition, rule
 
-from orca.model.allocation import TERMINAL_PHASES, Allocation, DesiredStatus, Phase
-from orca.model.core_api_view import RolloutState
 from orca.model.ids import AllocationId
-from orca.model.rollout_settings import DeployStrategy, JobSpec, UpdateOrder
-from orca.model.spec import (
+from orca.model.replicas.allocation import TERMINAL_PHASES, Allocation, DesiredStatus, Phase
+from orca.model.services.views import RolloutState
+from orca.model.spec.rollout import DeployStrategy, JobSpec, UpdateOrder
+from orca.model.spec.service import (
     HttpCheck,
     MountSpec,
     PortSpec,

@@ -9,10 +9,10 @@ from consensus.scheduler.observed_state import ObservedState
 from consensus.scheduler.placement.capacity import build_node_table
 from consensus.scheduler.planner import make_plan, preview
 from consensus.scheduler.reconciliation.rollout_progress import CRASH_LOOP_RESTARTS
-from orca.model.allocation import DesiredStatus, Phase
-from orca.model.core_api_view import RolloutState
-from orca.model.rollout_settings import UpdateOrder
-from orca.model.spec import DependencyCondition, MountSpec, PortSpec, Resources, RestartSpec
+from orca.model.replicas.allocation import DesiredStatus, Phase
+from orca.model.services.views import RolloutState
+from orca.model.spec.rollout import UpdateOrder
+from orca.model.spec.service import DependencyCondition, MountSpec, PortSpec, Resources, RestartSpec
 from orca.model.units import MilliCpu, WallMs
 from tests.support.consensus.desired_state import CountingIds, make_spec
 from tests.support.consensus.scheduler.fake_world import World, make_node

@@ -15,8 +15,8 @@ from consensus.state.commands import (
 )
 from consensus.state.commands.postgres import ResetReplication, SwitchPrimary
 from consensus.state.commands.volume_transfers import RemoveVolume
-from consensus.state.volume_groups import owners
-from orca.model.node import NodeAddresses
+from consensus.state.queries.volumes.groups import owners
+from orca.model.nodes.facts import NodeAddresses
 from orca.model.postgres import PostgresSpec, Priority
 from simulations.postgres.host import BROKEN, SERVICE
 from tests.support.consensus.desired_state import template

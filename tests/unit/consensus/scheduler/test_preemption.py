@@ -9,10 +9,10 @@ from hypothesis import strategies as st
 from consensus.scheduler.moves.preemption import find_preemption
 from consensus.scheduler.planner import preview
 from consensus.state.commands import Eviction
-from orca.model.allocation import Allocation, DesiredStatus
-from orca.model.core_api_view import RolloutState
 from orca.model.ids import ServiceId, display_name
-from orca.model.spec import PREEMPTION_DISTANCE, Resources, RestartPolicy, RestartSpec, ServiceMode, ServiceSpec
+from orca.model.replicas.allocation import Allocation, DesiredStatus
+from orca.model.services.views import RolloutState
+from orca.model.spec.service import PREEMPTION_DISTANCE, Resources, RestartPolicy, RestartSpec, ServiceMode, ServiceSpec
 from orca.model.units import MilliCpu
 from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.scheduler.fake_world import World, make_node

@@ -7,15 +7,15 @@ from consensus.scheduler.failover.switchover import fit_successors
 from consensus.scheduler.failover.volumes import failover_projects
 from consensus.state.commands import ConfirmVolume, CordonNode
 from consensus.state.commands.failover import SwitchProject
-from consensus.state.kept_hostnames import kept_hostname
+from consensus.state.queries.failover.kept_hostnames import kept_hostname
 from consensus.verdict import driver as verdict_driver
 from orca.cli.output.failover import summary_line
-from orca.model.failover import SnapshotId
-from orca.model.ingress import IngressSpec, RelayedPort
-from orca.model.ingress_facts import IngressFacts
-from orca.model.network_options import NetworkOptions
-from orca.model.route_rules import RouteRules
-from orca.model.spec import (
+from orca.model.failover.reports import SnapshotId
+from orca.model.nodes.ingress_facts import IngressFacts
+from orca.model.spec.ingress import IngressSpec, RelayedPort
+from orca.model.spec.network_options import NetworkOptions
+from orca.model.spec.route_rules import RouteRules
+from orca.model.spec.service import (
     ContainerImage,
     DependencyCondition,
     DependencySpec,
@@ -27,7 +27,7 @@ from orca.model.spec import (
     Resources,
     RouteSpec,
 )
-from orca.model.storage import local_volumes
+from orca.model.volumes.storage import local_volumes
 from tests.support.consensus.scheduler.failover_world import FailoverWorld, app
 from tests.support.consensus.scheduler.fake_world import make_node
 from tests.unit.node.services.test_failover_predictions import plan

@@ -17,10 +17,10 @@ from consensus.scheduler.failover.status import failover_views
 from consensus.state.commands import AdmitNode, CordonNode
 from consensus.state.commands.base import SCHEMA
 from consensus.verdict.loss import Loss
-from orca.model.allocation import DesiredStatus
-from orca.model.failover import FailoverSpec
-from orca.model.protection import GapKind
-from orca.model.spec import PlacementSpec, Resources
+from orca.model.failover.protection import GapKind
+from orca.model.failover.settings import FailoverSpec
+from orca.model.replicas.allocation import DesiredStatus
+from orca.model.spec.service import PlacementSpec, Resources
 from tests.support.consensus.scheduler.failover_world import FailoverWorld, app
 from tests.support.consensus.scheduler.fake_world import make_node
 

@@ -5,7 +5,7 @@ import random
 import pytest
 from msgspec.structs import replace
 
-from orca.model.spec import DependencyCondition, DependencySpec, PortSpec
+from orca.model.spec.service import DependencyCondition, DependencySpec, PortSpec
 from tests.support.consensus.desired_state import make_spec
 from tests.support.example_counts import examples
 from tests.support.lengths import first_short

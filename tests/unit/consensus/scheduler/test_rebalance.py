@@ -8,9 +8,9 @@ from hypothesis import strategies as st
 
 from consensus.scheduler.moves.rebalance import HOLD_MS
 from consensus.state.commands import ChangeSettings
-from orca.model.allocation import DesiredStatus
-from orca.model.rebalance_view import Rebalancing
-from orca.model.spec import MountSpec, Resources, ServiceSpec, SingletonSpec
+from orca.model.nodes.rebalancing import Rebalancing
+from orca.model.replicas.allocation import DesiredStatus
+from orca.model.spec.service import MountSpec, Resources, ServiceSpec, SingletonSpec
 from orca.model.units import MilliCpu, WallMs
 from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.scheduler.fake_world import World, make_node

@@ -7,12 +7,19 @@ from msgspec.structs import replace
 
 from consensus.state.commands import RollbackService
 from consensus.state.commands.services_and_plans import RollbackProject
-from consensus.state.releases import suggested_rollback
-from consensus.state.traffic_claims import REMEDIATION_ACTOR
+from consensus.state.queries.ingress.traffic_claims import REMEDIATION_ACTOR
+from consensus.state.queries.services.releases import suggested_rollback
 from node.services.cron.schedule_policy import decide
-from orca.model.core_api_view import RolloutState
-from orca.model.rollout_settings import JobSpec
-from orca.model.spec import DependencyCondition, DependencySpec, RestartPolicy, RestartSpec, RouteSpec, ScheduleSpec
+from orca.model.services.views import RolloutState
+from orca.model.spec.rollout import JobSpec
+from orca.model.spec.service import (
+    DependencyCondition,
+    DependencySpec,
+    RestartPolicy,
+    RestartSpec,
+    RouteSpec,
+    ScheduleSpec,
+)
 from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.state.command_builders import done, refused
 from tests.unit.consensus.scheduler.three_nodes import ThreeNodes, volumes

@@ -7,11 +7,11 @@ import pytest
 
 from consensus.scheduler.placement.relocation_policy import UNHEARD_MS
 from consensus.state.commands import AcquireLease, CordonNode, DrainNode, LabelNode, RemoveNode, UndrainNode
-from orca.model.allocation import Allocation, DesiredStatus
-from orca.model.gpu import GpuRequest
 from orca.model.ids import NodeId, RequestId, singleton_lease
-from orca.model.rollout_settings import UpdateOrder
-from orca.model.spec import (
+from orca.model.replicas.allocation import Allocation, DesiredStatus
+from orca.model.spec.gpu import GpuRequest
+from orca.model.spec.rollout import UpdateOrder
+from orca.model.spec.service import (
     DisconnectSpec,
     MountSpec,
     PlacementSpec,

@@ -5,8 +5,8 @@ import pytest
 from consensus.scheduler import planner
 from consensus.scheduler.placement.node_snapshot import NODE_REPLICAS_MAX
 from consensus.scheduler.planner import AT_ONCE, Planner, make_plan
-from consensus.state.service_table import ServiceTable
-from orca.model.spec import Resources
+from consensus.state.tables.services import ServiceTable
+from orca.model.spec.service import Resources
 from tests.support.consensus.desired_state import CountingIds, make_spec
 from tests.support.consensus.scheduler.fake_world import World, make_node
 

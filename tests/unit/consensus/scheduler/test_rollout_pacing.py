@@ -5,10 +5,10 @@ from collections import Counter
 import pytest
 
 from consensus.scheduler.planner import Planner
-from orca.model.allocation import DesiredStatus, Phase
-from orca.model.core_api_view import RolloutState
-from orca.model.rollout_settings import UpdateOrder
-from orca.model.spec import HttpCheck, MountKind, MountSpec, ProbeSpec
+from orca.model.replicas.allocation import DesiredStatus, Phase
+from orca.model.services.views import RolloutState
+from orca.model.spec.rollout import UpdateOrder
+from orca.model.spec.service import HttpCheck, MountKind, MountSpec, ProbeSpec
 from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.scheduler.fake_world import World, make_node
 

@@ -3,7 +3,7 @@
 import pytest
 
 from node.services.views import service_view
-from orca.model.spec import DisconnectSpec, MountSpec, PlacementSpec, PortSpec, ServiceMode, SingletonSpec
+from orca.model.spec.service import DisconnectSpec, MountSpec, PlacementSpec, PortSpec, ServiceMode, SingletonSpec
 from tests.support.consensus.desired_state import make_spec
 from tests.unit.consensus.scheduler.three_nodes import ThreeNodes
 

@@ -13,16 +13,16 @@ from consensus.scheduler.placement.feasible import AllowedNodes, check_node, che
 from consensus.scheduler.placement.node_snapshot import snapshot_nodes
 from consensus.scheduler.placement.rank import choose_nodes
 from consensus.scheduler.planner import make_plan
-from consensus.state.allocation_table import AllocationTable
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import CommitPlan
 from consensus.state.commands.base import SCHEMA
-from consensus.state.records import DrainRecord, NodeRecord
-from orca.model.allocation import DesiredStatus
-from orca.model.gpu import GpuRequest
+from consensus.state.records.nodes import DrainRecord, NodeRecord
+from consensus.state.tables.allocations import AllocationTable
 from orca.model.ids import AllocationId, NodeId, ServiceId, ServiceName
-from orca.model.node import NodeAvailability, NodeFacts
-from orca.model.spec import PlacementSpec, PlacementStrategy, PortSpec, Preference, Resources, ServiceSpec
+from orca.model.nodes.facts import NodeAvailability, NodeFacts
+from orca.model.replicas.allocation import DesiredStatus
+from orca.model.spec.gpu import GpuRequest
+from orca.model.spec.service import PlacementSpec, PlacementStrategy, PortSpec, Preference, Resources, ServiceSpec
 from orca.model.units import Bytes, MilliCpu, WallMs
 from tests.support.consensus.desired_state import Cluster, CountingIds, make_spec
 from tests.support.consensus.scheduler.fake_world import World, gpus, make_node

@@ -4,10 +4,10 @@ import pytest
 from msgspec.structs import replace
 
 from consensus.state.commands import DrainNode
-from orca.model.allocation import Phase
-from orca.model.core_api_view import RolloutState
-from orca.model.rollout_settings import JobSpec
-from orca.model.spec import DependencyCondition, DependencySpec, MountSpec, PlacementSpec, PortSpec, RestartSpec
+from orca.model.replicas.allocation import Phase
+from orca.model.services.views import RolloutState
+from orca.model.spec.rollout import JobSpec
+from orca.model.spec.service import DependencyCondition, DependencySpec, MountSpec, PlacementSpec, PortSpec, RestartSpec
 from tests.support.consensus.desired_state import make_spec
 from tests.unit.consensus.scheduler.rollouts import NEVER
 from tests.unit.consensus.scheduler.three_nodes import ThreeNodes

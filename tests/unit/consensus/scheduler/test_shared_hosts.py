@@ -2,7 +2,7 @@
 
 import pytest
 
-from orca.model.spec import PlacementSpec
+from orca.model.spec.service import PlacementSpec
 from tests.support.consensus.scheduler.failover_world import app
 from tests.support.consensus.scheduler.layouts import cluster, deploy, doctor, service, status, staying_down
 from tests.unit.node.services.test_failover_predictions import plan

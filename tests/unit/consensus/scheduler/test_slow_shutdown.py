@@ -2,9 +2,9 @@
 
 import pytest
 
-from orca.model.allocation import Phase
-from orca.model.core_api_view import RolloutState
-from orca.model.spec import PlacementSpec, PortSpec
+from orca.model.replicas.allocation import Phase
+from orca.model.services.views import RolloutState
+from orca.model.spec.service import PlacementSpec, PortSpec
 from tests.support.consensus.desired_state import make_spec
 from tests.unit.consensus.scheduler.three_nodes import ThreeNodes
 

@@ -6,7 +6,7 @@ import pytest
 
 from consensus.state.commands import AdmitNode
 from consensus.state.commands.base import SCHEMA
-from orca.model.spec import PlacementSpec, PlacementStrategy, Preference
+from orca.model.spec.service import PlacementSpec, PlacementStrategy, Preference
 from tests.support.consensus.desired_state import make_spec
 from tests.unit.consensus.scheduler.three_nodes import ThreeNodes
 

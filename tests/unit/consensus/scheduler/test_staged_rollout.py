@@ -6,10 +6,10 @@ from typing import Any
 import pytest
 
 from consensus.scheduler.reconciliation import staged_rollout
-from orca.model.allocation import Allocation, DesiredStatus, Phase
-from orca.model.core_api_view import RolloutState
-from orca.model.rollout_settings import DeployStrategy
-from orca.model.spec import Resources
+from orca.model.replicas.allocation import Allocation, DesiredStatus, Phase
+from orca.model.services.views import RolloutState
+from orca.model.spec.rollout import DeployStrategy
+from orca.model.spec.service import Resources
 from orca.model.units import MilliCpu
 from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.scheduler.fake_world import World, make_node

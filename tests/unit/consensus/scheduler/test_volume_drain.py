@@ -5,8 +5,8 @@ import pytest
 from consensus.scheduler.moves.volume_drain import next_drain_move, volumes_left
 from consensus.state.commands import ConfirmVolume, DrainNode, ReportMissingVolume, UndrainNode
 from consensus.state.commands.volume_transfers import BeginSwitch, FailMove, FinishMove
-from orca.model.connectivity import following, with_network, with_options
-from orca.model.spec import PlacementSpec
+from orca.model.spec.connectivity import following, with_network, with_options
+from orca.model.spec.service import PlacementSpec
 from tests.support.consensus.desired_state import make_spec
 from tests.unit.consensus.scheduler.three_nodes import ThreeNodes
 from tests.unit.consensus.volume_cluster import DATA, WAL, A, B, C, VolumeCluster, database

@@ -14,8 +14,8 @@ from consensus.scheduler.moves.volume_moves import (
 )
 from consensus.state.commands import CordonNode, DrainNode
 from consensus.state.commands.volume_transfers import FailMove
-from orca.model.allocation import Phase
-from orca.model.spec import DependencySpec, PlacementSpec, Resources, RestartPolicy, RestartSpec, ServiceMode
+from orca.model.replicas.allocation import Phase
+from orca.model.spec.service import DependencySpec, PlacementSpec, Resources, RestartPolicy, RestartSpec, ServiceMode
 from tests.support.consensus.desired_state import make_spec
 from tests.unit.consensus.volume_cluster import DATA, A, B, C, D, VolumeCluster, database, mount
 

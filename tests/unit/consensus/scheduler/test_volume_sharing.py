@@ -7,8 +7,8 @@ from consensus.state.commands.volume_transfers import RemoveVolume
 from node.app_data.volumes.scaling_checks import review_scaling
 from node.monitoring.doctor.project_checks import volume_findings
 from orca.errors import ConflictError
-from orca.model.healthcheck import Healthcheck
-from orca.model.spec import MountSpec, PlacementSpec, PortSpec
+from orca.model.spec.healthcheck import Healthcheck
+from orca.model.spec.service import MountSpec, PlacementSpec, PortSpec
 from orca.specs.file_loader import load_path
 from tests.unit.consensus.volume_cluster import DATA, A, B, C, VolumeCluster, database, mount
 from tests.unit.node.app_data.volumes.cluster import bind

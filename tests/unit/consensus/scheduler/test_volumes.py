@@ -4,10 +4,10 @@ import pytest
 from msgspec.structs import replace
 
 from consensus.state.commands import AcceptEmptyVolumes, ConfirmVolume, DrainNode, ReportMissingVolume
-from consensus.state.volume_queries import describe_volumes_on
-from orca.model.job_derivation import SCHEDULED, job_of
-from orca.model.spec import DependencySpec, MountSpec, ServiceMode
-from orca.model.storage import volumes_of
+from consensus.state.queries.volumes.locations import describe_volumes_on
+from orca.model.spec.job_derivation import SCHEDULED, job_of
+from orca.model.spec.service import DependencySpec, MountSpec, ServiceMode
+from orca.model.volumes.storage import volumes_of
 from tests.support.consensus.desired_state import make_spec
 from tests.unit.node.app_data.volumes.cluster import KINDS, Cluster, bind, stateful
 

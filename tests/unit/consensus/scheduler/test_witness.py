@@ -7,20 +7,20 @@ from msgspec.structs import replace
 
 from consensus.state.commands import CordonNode, DrainNode, RemoveNode
 from consensus.state.commands.base import SCHEMA
-from consensus.state.witnesses import relies_on_witness
+from consensus.state.queries.witnesses import relies_on_witness
 from node.app_data.backups.repository.runner import RepositoryRunner
 from node.cluster.replication.blob_holders import ranked_holders
-from node.core.public_address.eligibility import candidates
+from node.core.ingress.public_address.eligibility import candidates
 from node.services.deploy_warnings import protection_warnings
 from node.workloads.images.retention import holders
-from orca.backup_times import format_time
 from orca.cli.servers.reboot_plan import second_copy_risk
-from orca.model.failover import FailoverSpec
-from orca.model.ingress_facts import IngressFacts
-from orca.model.node import NodeAvailability
-from orca.model.protection import GapKind, ProtectionLevel
-from orca.model.roles_and_ca_states import NodeRole
-from orca.model.spec import ServiceMode
+from orca.messages.times import format_time
+from orca.model.access.roles_and_ca_states import NodeRole
+from orca.model.failover.protection import GapKind, ProtectionLevel
+from orca.model.failover.settings import FailoverSpec
+from orca.model.nodes.facts import NodeAvailability
+from orca.model.nodes.ingress_facts import IngressFacts
+from orca.model.spec.service import ServiceMode
 from simulations.control_plane import facts_of
 from simulations.postgres import cluster as simulated_cluster
 from tests.support.consensus.scheduler.failover_world import FailoverWorld, app

@@ -2,11 +2,11 @@
 
 from msgspec.structs import replace
 
-from orca.model.allocation import DesiredStatus
-from orca.model.connectivity import following, with_network
-from orca.model.network_options import NetworkAttachment
-from orca.model.node import RuntimeState
-from orca.model.spec import MountSpec, RuntimeKind
+from orca.model.nodes.facts import RuntimeState
+from orca.model.replicas.allocation import DesiredStatus
+from orca.model.spec.connectivity import following, with_network
+from orca.model.spec.network_options import NetworkAttachment
+from orca.model.spec.service import MountSpec, RuntimeKind
 from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.scheduler.fake_world import make_node
 from tests.unit.node.app_data.volumes.cluster import Cluster, bind

@@ -32,10 +32,10 @@ from consensus.state.commands.volume_transfers import (
     SetStandby,
     SwitchOwner,
 )
-from consensus.state.schema_gates import SchemaGate
-from consensus.state.volume_groups import owners
-from consensus.state.volume_queries import has_home_elsewhere
-from orca.model.allocation import DesiredStatus
+from consensus.state.queries.volumes.groups import owners
+from consensus.state.queries.volumes.locations import has_home_elsewhere
+from consensus.state.schema_changes import SchemaGate
+from orca.model.replicas.allocation import DesiredStatus
 
 
 def on_present_state(command: Command, state: ClusterState, index: int) -> Command:

@@ -142,15 +142,15 @@ from consensus.state.commands.volume_transfers import (
     SwitchOwner,
 )
 from consensus.state.commands.volumes import RecordVolumeBackup
-from consensus.state.preview_records import PreviewRecord
-from consensus.state.preview_specs import confined
-from consensus.state.records import TunnelEndpoint
-from consensus.state.repository_records import RepositorySettings, RepositoryStatus, RestoreProgress
-from consensus.state.transfer_records import VolumeRef
-from orca.model.allocation import Allocation
-from orca.model.core_api_view import RolloutState
-from orca.model.custom_alert_rule import OwnRule
-from orca.model.event import Severity
+from consensus.state.queries.previews.specs import confined
+from consensus.state.records.backup_repository import RepositorySettings, RepositoryStatus, RestoreProgress
+from consensus.state.records.nodes import TunnelEndpoint
+from consensus.state.records.previews import PreviewRecord
+from consensus.state.records.volume_transfers import VolumeRef
+from orca.model.access.roles_and_ca_states import ApiRole, NodeRole
+from orca.model.access.sso import SsoRule, SsoSettings
+from orca.model.alerts.custom_rules import OwnRule
+from orca.model.events import Severity
 from orca.model.ids import (
     ChannelName,
     LeaseEpoch,
@@ -164,14 +164,14 @@ from orca.model.ids import (
     TokenId,
     WebhookId,
 )
-from orca.model.image_pin import ImagePin
-from orca.model.node import NodeAddresses
-from orca.model.rebalance_view import Rebalancing
-from orca.model.restore import RestorePhase, SourceKind, VolumeSource
-from orca.model.roles_and_ca_states import ApiRole, NodeRole
-from orca.model.secrets import certificate_secret
-from orca.model.spec import MountSpec
-from orca.model.sso import SsoRule, SsoSettings
+from orca.model.images.pins import ImagePin
+from orca.model.nodes.facts import NodeAddresses
+from orca.model.nodes.rebalancing import Rebalancing
+from orca.model.replicas.allocation import Allocation
+from orca.model.restores.views import RestorePhase, SourceKind, VolumeSource
+from orca.model.secrets.references import certificate_secret
+from orca.model.services.views import RolloutState
+from orca.model.spec.service import MountSpec
 from orca.model.units import WallMs
 from orca.model.updates.progress import UpdatePhase
 from tests.support.consensus.desired_state import make_spec

@@ -5,8 +5,8 @@ from typing import Any
 from hypothesis import strategies as st
 
 from consensus.state.commands import SpecEntry
-from orca.model.rollout_settings import DeployStrategy, JobSpec
-from orca.model.scaling import ScaleSpec
+from orca.model.spec.rollout import DeployStrategy, JobSpec
+from orca.model.spec.scaling import ScaleSpec
 from tests.support.consensus.desired_state import make_spec, template
 from tests.unit.consensus.state.value_strategies import NAMES, ROUTES, mostly
 

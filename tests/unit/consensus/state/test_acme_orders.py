@@ -16,11 +16,11 @@ from consensus.state.commands import (
     PutSecrets,
     SettleOrder,
 )
-from consensus.state.handlers.acme_orders import CLAIM_MS
-from consensus.state.records import OrderRecord
+from consensus.state.handlers.ingress.acme_orders import CLAIM_MS
+from consensus.state.records.acme_orders import OrderRecord
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
 from orca.model.ids import NodeId, SecretId
-from orca.model.secrets import certificate_secret
+from orca.model.secrets.references import certificate_secret
 from orca.model.units import WallMs
 from tests.support.consensus.desired_state import Cluster
 

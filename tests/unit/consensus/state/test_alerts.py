@@ -6,7 +6,7 @@ import pytest
 
 from consensus.state.cluster import MARKS_KEPT, Outcome
 from consensus.state.commands import AcknowledgeAlerts, EndSilence, ResolveAlerts, SilenceAlerts
-from consensus.state.handlers.alerts import SILENCES_MAX
+from consensus.state.handlers.alerts.marks_and_rules import SILENCES_MAX
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
 from orca.model.ids import ServiceId, SilenceId
 from orca.model.units import WallMs

@@ -7,10 +7,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from consensus.state.allocation_table import AllocationTable
 from consensus.state.cluster import ClusterState
-from orca.model.allocation import Allocation, DesiredStatus
+from consensus.state.tables.allocations import AllocationTable
 from orca.model.ids import AllocationId, NodeId, ServiceId, SpecRevision
+from orca.model.replicas.allocation import Allocation, DesiredStatus
 
 
 def make(name: str, service: str = "default/web", node: str = "a", **fields: Any) -> Allocation:

@@ -8,11 +8,12 @@ import pytest
 from consensus.state.apply import apply
 from consensus.state.cluster import REQUESTS_KEPT, TRIM_BATCH
 from consensus.state.commands import AdmitNode, CommitPlan, RolloutUpdate, StopService
-from consensus.state.handlers.revisions import REVISIONS_KEPT
-from orca.model.allocation import Allocation, DesiredStatus
-from orca.model.core_api_view import ChangeAction, RolloutState
+from consensus.state.handlers.deploys.revisions import REVISIONS_KEPT
+from orca.model.deploys.requests import ChangeAction
 from orca.model.ids import AllocationId, LogIndex, NodeId, RequestId, ServiceId, SpecRevision, StateRevision
-from orca.model.spec import RouteSpec
+from orca.model.replicas.allocation import Allocation, DesiredStatus
+from orca.model.services.views import RolloutState
+from orca.model.spec.service import RouteSpec
 from orca.model.units import WallMs
 from tests.support.consensus.desired_state import Cluster, make_spec
 

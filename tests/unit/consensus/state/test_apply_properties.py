@@ -58,22 +58,22 @@ from consensus.state.commands.updates import BeginUpdate, ReportUpdate
 from consensus.state.commands.volume_transfers import BeginSwitch, FinishMove, SwitchOwner
 from consensus.state.commands.volumes import Reservation, ReserveVolumes
 from consensus.state.handlers.quotas import ResourceUsage, project_usage
-from consensus.state.preview_records import PreviewRecord
-from consensus.state.preview_specs import confined
-from consensus.state.repository_records import RepositorySettings, RepositoryStatus
+from consensus.state.queries.previews.specs import confined
+from consensus.state.queries.volume_transfers import barred_nodes
+from consensus.state.queries.volumes.groups import owners
+from consensus.state.records.backup_repository import RepositorySettings, RepositoryStatus
+from consensus.state.records.previews import PreviewRecord
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
-from consensus.state.transfer_queries import barred_nodes
-from consensus.state.volume_groups import owners
 from node.services.updates.following.policy import passed_check
 from orca.errors import error_classes
-from orca.model.event import Severity
+from orca.model.events import Severity
 from orca.model.ids import LogIndex, ProjectName
-from orca.model.image_pin import ImagePin, with_pin
-from orca.model.public_address import DnsProvider
-from orca.model.restore import SourceKind, VolumeSource
-from orca.model.rollout_settings import DeployStrategy
-from orca.model.scaling import ScaleSpec
-from orca.model.spec import RouteSpec
+from orca.model.images.pins import ImagePin, with_pin
+from orca.model.ingress.public_address import DnsProvider
+from orca.model.restores.views import SourceKind, VolumeSource
+from orca.model.spec.rollout import DeployStrategy
+from orca.model.spec.scaling import ScaleSpec
+from orca.model.spec.service import RouteSpec
 from orca.model.updates.setting import UpdateSetting
 from tests.support.consensus.desired_state import image
 from tests.support.consensus.scheduler.failover_world import FailoverWorld, app

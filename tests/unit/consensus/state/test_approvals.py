@@ -3,14 +3,14 @@
 import pytest
 from msgspec.structs import replace
 
-from consensus.state.approvals import approvals_of, auth_key, destinations, guest_key, registry_key
 from consensus.state.commands import CreateApiToken, RaiseSchema
-from consensus.state.handlers.revisions import REVISIONS_KEPT
-from orca.model.ingress import IngressSpec
-from orca.model.job_derivation import ONE_OFF
-from orca.model.roles_and_ca_states import ApiRole
-from orca.model.route_rules import AskSpec, RouteRules
-from orca.model.spec import RestartPolicy, RestartSpec, RouteSpec, WasmModule
+from consensus.state.handlers.deploys.revisions import REVISIONS_KEPT
+from consensus.state.queries.ingress.approvals import approvals_of, auth_key, destinations, guest_key, registry_key
+from orca.model.access.roles_and_ca_states import ApiRole
+from orca.model.spec.ingress import IngressSpec
+from orca.model.spec.job_derivation import ONE_OFF
+from orca.model.spec.route_rules import AskSpec, RouteRules
+from orca.model.spec.service import RestartPolicy, RestartSpec, RouteSpec, WasmModule
 from tests.support.consensus.desired_state import Cluster, make_spec
 from tests.support.consensus.state.command_builders import admit, digest, done
 

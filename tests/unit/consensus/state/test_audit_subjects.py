@@ -12,8 +12,8 @@ from consensus.state.commands import CreateApiToken, PutServices, RevokeApiToken
 from consensus.state.commands.previews import PreviewEntry
 from consensus.state.commands.restores import RestoreProject
 from consensus.state.handlers.audit import record_audit
-from orca.model.restore import SourceKind, VolumeSource
-from orca.model.roles_and_ca_states import ApiRole
+from orca.model.access.roles_and_ca_states import ApiRole
+from orca.model.restores.views import SourceKind, VolumeSource
 from tests.support.consensus.desired_state import make_spec
 
 STAMP = {"request_id": "r", "at_ms": 1, "actor": "sso:dev"}

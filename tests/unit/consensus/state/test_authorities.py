@@ -16,8 +16,8 @@ from consensus.state.commands import (
     SetSigningAuthority,
 )
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
+from orca.model.access.roles_and_ca_states import AuthorityState
 from orca.model.ids import NodeId
-from orca.model.roles_and_ca_states import AuthorityState
 from orca.model.units import WallMs
 from tests.support.consensus.desired_state import Cluster
 from tests.support.consensus.state.command_builders import admit, certificate, done, refused

@@ -1,8 +1,8 @@
 """Scheduled backups in the cluster state: one node at a time, when one is due."""
 
 from consensus.state.commands import AdmitNode, ClaimBackup, PlanBackups, RemoveNode, SettleBackup
-from consensus.state.handlers.backups import CLAIM_MS, MADE_KEPT
-from consensus.state.records import BackupsRecord
+from consensus.state.handlers.backups.schedule import CLAIM_MS, MADE_KEPT
+from consensus.state.records.backups import BackupsRecord
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
 from node.app_data.backups.job_catalog import file_jobs
 from node.app_data.backups.schedule import is_due

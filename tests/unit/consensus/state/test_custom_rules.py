@@ -7,7 +7,7 @@ import pytest
 
 from consensus.state.commands import PutCustomRules, RemoveCustomRules
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
-from orca.model.custom_alert_rule import RULES_MAX, OwnRule
+from orca.model.alerts.custom_rules import RULES_MAX, OwnRule
 from tests.support.consensus.desired_state import Cluster
 
 

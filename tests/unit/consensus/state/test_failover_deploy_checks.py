@@ -5,14 +5,14 @@ from msgspec.structs import replace
 
 from consensus.state.commands import RollbackService
 from consensus.state.commands.services_and_plans import RollbackProject
-from consensus.state.failover_deploy_checks import failover_conflict
-from consensus.state.failover_records import FailoverGroup
-from consensus.state.transfer_records import VolumeRef
+from consensus.state.queries.failover.deploy_checks import failover_conflict
+from consensus.state.records.failover import FailoverGroup
+from consensus.state.records.volume_transfers import VolumeRef
 from node.services.request_to_command import review_writers
-from orca.model.core_api_view import DeployRequest
-from orca.model.failover import FailoverSpec
+from orca.model.deploys.requests import DeployRequest
+from orca.model.failover.settings import FailoverSpec
 from orca.model.postgres import PostgresSpec, Priority
-from orca.model.spec import MountSpec
+from orca.model.spec.service import MountSpec
 from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.scheduler.failover_world import FailoverWorld, app
 from tests.support.consensus.state.command_builders import done, refused

@@ -18,10 +18,10 @@ from consensus.state.commands import (
     RemoveNode,
     UndrainNode,
 )
-from orca.model.allocation import Allocation
+from orca.model.access.roles_and_ca_states import NodeRole
 from orca.model.ids import AllocationId, NodeId, RequestId, ServiceId, StateRevision, TokenId
-from orca.model.node import NodeAddresses, NodeAvailability
-from orca.model.roles_and_ca_states import NodeRole
+from orca.model.nodes.facts import NodeAddresses, NodeAvailability
+from orca.model.replicas.allocation import Allocation
 from orca.model.units import WallMs
 from tests.support.consensus.desired_state import Cluster, make_spec
 from tests.support.consensus.state.command_builders import (

@@ -17,10 +17,10 @@ from consensus.state.commands import (
     RemoveChannel,
     SettleNotifications,
 )
-from consensus.state.handlers.notifications import CLAIM_MS
-from consensus.state.records import NotificationRecord, notification_key
+from consensus.state.handlers.alerts.notifications import CLAIM_MS
+from consensus.state.records.alerts import NotificationRecord, notification_key
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
-from orca.model.event import Severity
+from orca.model.events import Severity
 from orca.model.ids import ChannelName, NodeId, SecretId
 from orca.model.units import WallMs
 from tests.support.consensus.desired_state import Cluster

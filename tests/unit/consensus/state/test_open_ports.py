@@ -5,8 +5,8 @@ import pytest
 from consensus.state.commands import ReserveVolumes
 from consensus.state.commands.base import SCHEMA
 from consensus.state.handlers.migrations import migrate
-from consensus.state.open_ports import firewalled_ports
-from orca.model.spec import PortSpec, Protocol
+from consensus.state.queries.ingress.open_ports import firewalled_ports
+from orca.model.spec.service import PortSpec, Protocol
 from tests.support.consensus.desired_state import Cluster, make_spec
 
 

@@ -6,14 +6,14 @@ import pytest
 
 from consensus.state.commands import PutDataKey, ShareDomain
 from consensus.state.commands.public_address import AdoptDomain, PutFloatingIp, PutZone, RemoveZone, ReportZone
-from consensus.state.managed_domains import challenge_zone, routed_domains
-from consensus.state.public_address_records import DomainStatus
+from consensus.state.queries.ingress.managed_domains import challenge_zone, routed_domains
+from consensus.state.records.public_address import DomainStatus
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
-from node.core.public_address.forecast import AddressKind, forecast_address
-from node.core.public_address.views import address_failures
-from orca.model.ingress_facts import IngressFacts
-from orca.model.public_address import DnsProvider
-from orca.model.spec import RouteSpec
+from node.core.ingress.public_address.forecast import AddressKind, forecast_address
+from node.core.ingress.public_address.views import address_failures
+from orca.model.ingress.public_address import DnsProvider
+from orca.model.nodes.ingress_facts import IngressFacts
+from orca.model.spec.service import RouteSpec
 from tests.support.consensus.desired_state import Cluster, make_spec
 from tests.support.consensus.state.command_builders import admit, done, refused
 

@@ -8,9 +8,9 @@ from consensus.state.cluster import Outcome
 from consensus.state.commands import CommitPlan, RolloutUpdate
 from consensus.state.commands.quotas import RemoveQuota, SetQuota
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
-from orca.model.core_api_view import RolloutState
 from orca.model.ids import ProjectName
-from orca.model.spec import Resources, RestartPolicy, RestartSpec, ScheduleSpec, ServiceMode, ServiceSpec
+from orca.model.services.views import RolloutState
+from orca.model.spec.service import Resources, RestartPolicy, RestartSpec, ScheduleSpec, ServiceMode, ServiceSpec
 from orca.model.units import Bytes, MilliCpu, WallMs
 from tests.support.consensus.desired_state import Cluster, make_spec
 from tests.support.consensus.state.command_builders import admit, ask, done, refused

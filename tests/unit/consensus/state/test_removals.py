@@ -5,8 +5,8 @@ import pytest
 from consensus.state.commands import AcquireLock
 from consensus.state.commands.deploy_order import BeginDeploy
 from consensus.state.commands.services_and_plans import RemoveServices
-from orca.model.rollout_settings import JobSpec
-from orca.model.scaling import ScaleSpec
+from orca.model.spec.rollout import JobSpec
+from orca.model.spec.scaling import ScaleSpec
 from tests.support.consensus.desired_state import make_spec
 from tests.support.node.latest_schema import Upgraded
 

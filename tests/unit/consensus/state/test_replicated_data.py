@@ -2,8 +2,8 @@
 
 import pytest
 
-from consensus.state.replicated_data.lookup import group_of_service, replicated_data
-from consensus.state.transfer_records import StandbyRecord, VolumeRef
+from consensus.state.queries.replicated_data.lookup import group_of_service, replicated_data
+from consensus.state.records.volume_transfers import StandbyRecord, VolumeRef
 from node.services.views import service_view
 from simulations.postgres.host import SERVICE
 from tests.support.postgres_site import Site

@@ -7,7 +7,7 @@ from consensus.state.cluster import Outcome
 from consensus.state.commands import Autoscale
 from consensus.state.commands.quotas import SetQuota
 from orca.model.ids import ProjectName, ServiceId
-from orca.model.scaling import ScaleSpec
+from orca.model.spec.scaling import ScaleSpec
 from orca.model.units import WallMs
 from tests.support.consensus.desired_state import Cluster, make_spec
 from tests.support.consensus.state.command_builders import done

@@ -27,7 +27,7 @@ from consensus.state.snapshot import decode_snapshot
 from orca.errors import NotAvailableError, PeerProtocolError
 from orca.model.compatibility.fields import Since
 from orca.model.ids import LogIndex, NodeId, RequestId
-from orca.model.spec import ContainerImage, ServiceSpec
+from orca.model.spec.service import ContainerImage, ServiceSpec
 from orca.model.units import WallMs
 from tests.support.consensus.desired_state import Cluster
 from tests.support.consensus.state.command_builders import admit, done, refused

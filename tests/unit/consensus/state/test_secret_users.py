@@ -2,8 +2,8 @@
 
 from consensus.state.commands import DeleteSecrets, EncryptedEntry, PutDataKey, PutSecrets
 from orca.model.ids import NodeId, ProjectName, SecretId
-from orca.model.ingress import IngressSpec, TlsSpec
-from orca.model.spec import FileSpec
+from orca.model.spec.ingress import IngressSpec, TlsSpec
+from orca.model.spec.service import FileSpec
 from tests.support.consensus.desired_state import Cluster, make_spec
 from tests.support.consensus.state.command_builders import admit, done, refused
 

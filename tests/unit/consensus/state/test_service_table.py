@@ -3,9 +3,9 @@
 import copy
 import random
 
-from consensus.state.service_table import route_claims
-from consensus.state.tracked_table import CHANGES_KEPT, ChangeReader, TrackedTable
-from orca.model.spec import RouteSpec
+from consensus.state.tables.services import route_claims
+from consensus.state.tables.tracked import CHANGES_KEPT, ChangeReader, TrackedTable
+from orca.model.spec.service import RouteSpec
 from tests.support.consensus.desired_state import Cluster, make_spec
 
 

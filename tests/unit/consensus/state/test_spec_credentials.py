@@ -5,10 +5,10 @@ from msgspec.structs import replace
 
 from consensus.state.commands import AdmitNode, PinImage
 from consensus.state.commands.spec_credentials import AddCredentialKey, EncryptedRevision, EncryptRevisions, key_secret
-from consensus.state.records import DataKeyRecord
+from consensus.state.records.secrets import DataKeyRecord
 from node.services.request_to_command import template_for
-from orca.model.image_pin import ImagePin, with_pin
-from orca.model.secrets import is_internal
+from orca.model.images.pins import ImagePin, with_pin
+from orca.model.secrets.references import is_internal
 from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.scheduler.fake_world import World
 

@@ -3,16 +3,16 @@
 import pytest
 from msgspec.structs import replace
 
-from consensus.state.approvals import is_unlimited
 from consensus.state.commands import CreateApiToken, CreateWebhook, PutDataKey, RevokeApiToken
 from consensus.state.commands.sso import PutSso, PutSsoRule, RemoveSso, RemoveSsoRule, RevokeSsoUser, SignIn
 from consensus.state.handlers import sso, tokens
+from consensus.state.queries.access.sso_access import access_for
+from consensus.state.queries.ingress.approvals import is_unlimited
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
-from consensus.state.sso_access import access_for
-from orca.model.roles_and_ca_states import ApiRole
-from orca.model.secrets import SSO_CLIENT_SECRET
-from orca.model.spec import RouteSpec
-from orca.model.sso import SsoRule, SsoSettings
+from orca.model.access.roles_and_ca_states import ApiRole
+from orca.model.access.sso import SsoRule, SsoSettings
+from orca.model.secrets.references import SSO_CLIENT_SECRET
+from orca.model.spec.service import RouteSpec
 from tests.support.consensus.desired_state import Cluster, make_spec
 from tests.support.consensus.state.command_builders import admit, done, refused
 

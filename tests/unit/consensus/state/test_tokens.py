@@ -12,9 +12,9 @@ from consensus.state.commands import (
     RevokeApiToken,
     RevokeJoinToken,
 )
-from consensus.state.handlers.tokens import EXPIRED_KEPT_MS, TOKENS_MAX, api_token_problem, join_token_problem
+from consensus.state.handlers.access.tokens import EXPIRED_KEPT_MS, TOKENS_MAX, api_token_problem, join_token_problem
+from orca.model.access.roles_and_ca_states import ApiRole
 from orca.model.ids import ProjectName, TokenId
-from orca.model.roles_and_ca_states import ApiRole
 from orca.model.units import WallMs
 from tests.support.consensus.desired_state import Cluster
 from tests.support.consensus.state.command_builders import HOUR_MS, digest, done, make_join_token, redemption, refused

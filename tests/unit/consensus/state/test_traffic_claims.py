@@ -11,17 +11,22 @@ from consensus.state.commands import (
     UnshareDomain,
 )
 from consensus.state.commands.base import SCHEMA
-from consensus.state.domain_overlaps import overlap_warnings
-from consensus.state.records import WebhookRecord
+from consensus.state.queries.ingress.domain_overlaps import overlap_warnings
+from consensus.state.queries.ingress.traffic_claims import (
+    REMEDIATION_ACTOR,
+    NodeClaims,
+    claim_conflict,
+    limited_projects,
+)
+from consensus.state.records.access import WebhookRecord
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
-from consensus.state.traffic_claims import REMEDIATION_ACTOR, NodeClaims, claim_conflict, limited_projects
 from node.monitoring.doctor.project_checks import project_findings
 from node.proxy.routing.route_table import RoutedService, build_route_table
-from orca.model.core_api_view import RolloutState
-from orca.model.ingress import IngressSpec, RelayedPort
-from orca.model.roles_and_ca_states import ApiRole
-from orca.model.route_rules import RedirectSpec
-from orca.model.spec import PortSpec, Protocol, RouteSpec
+from orca.model.access.roles_and_ca_states import ApiRole
+from orca.model.services.views import RolloutState
+from orca.model.spec.ingress import IngressSpec, RelayedPort
+from orca.model.spec.route_rules import RedirectSpec
+from orca.model.spec.service import PortSpec, Protocol, RouteSpec
 from tests.support.consensus.desired_state import Cluster, make_spec
 from tests.support.consensus.state.command_builders import admit, digest, done, refused
 

@@ -3,9 +3,9 @@
 import pytest
 
 from consensus.state.commands import SetTunnel
-from consensus.state.records import TunnelEndpoint
+from consensus.state.records.nodes import TunnelEndpoint
 from orca.model.ids import NodeId
-from orca.model.node import Transport
+from orca.model.nodes.facts import Transport
 from orca.model.units import WallMs
 from tests.support.consensus.desired_state import Cluster
 from tests.support.consensus.state.command_builders import admit

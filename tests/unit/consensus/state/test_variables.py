@@ -3,7 +3,7 @@
 from consensus.state.commands import DeleteSecrets, EncryptedEntry, PutDataKey, PutSecrets, RemoveService
 from consensus.state.commands.deploy_order import BeginDeploy
 from consensus.state.commands.services_and_plans import RollbackProject, RollbackService
-from consensus.state.releases import next_release
+from consensus.state.queries.services.releases import next_release
 from tests.support.consensus.desired_state import make_spec
 from tests.support.node.latest_schema import Upgraded
 from tests.support.node.restores import RestoreWorld

@@ -2,9 +2,9 @@
 
 import pytest
 
-from consensus.state.transfer_records import VolumeRef
-from consensus.state.volume_groups import groups_on, is_inside, outermost
-from orca.model.spec import PlacementSpec, ServiceMode
+from consensus.state.queries.volumes.groups import groups_on, is_inside, outermost
+from consensus.state.records.volume_transfers import VolumeRef
+from orca.model.spec.service import PlacementSpec, ServiceMode
 from tests.unit.consensus.volume_cluster import DATA, WAL, A, B, VolumeCluster, database, mount
 from tests.unit.node.app_data.volumes.cluster import bind, stateful
 

@@ -17,7 +17,7 @@ from consensus.state.commands import (
 from consensus.state.commands.base import SCHEMA
 from consensus.state.commands.volume_transfers import BeginSwitch, FinishMove, MoveVolume, RemoveVolume
 from node.app_data.volumes.volume_views import volume_views
-from orca.model.image_pin import ImagePin
+from orca.model.images.pins import ImagePin
 from tests.unit.consensus.volume_cluster import DATA, A, B, C, VolumeCluster, database
 
 

@@ -15,7 +15,7 @@ from consensus.state.commands.volume_transfers import (
 from consensus.state.commands.volumes import RecordVolumeBackup
 from consensus.state.handlers import volume_moves
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
-from orca.model.allocation import Allocation
+from orca.model.replicas.allocation import Allocation
 from tests.unit.consensus.volume_cluster import DATA, PHASES, WAL, A, B, C, VolumeCluster, database
 from tests.unit.node.app_data.volumes.cluster import KINDS, stateful
 

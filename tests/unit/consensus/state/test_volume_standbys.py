@@ -13,9 +13,9 @@ from consensus.state.commands.volume_transfers import (
     ReportRefresh,
     SetStandby,
 )
-from consensus.state.transfer_queries import stale_at_ms
-from consensus.state.volume_queries import must_have_files
-from orca.model.spec import PlacementSpec
+from consensus.state.queries.volume_transfers import stale_at_ms
+from consensus.state.queries.volumes.locations import must_have_files
+from orca.model.spec.service import PlacementSpec
 from tests.unit.consensus.volume_cluster import DATA, WAL, A, B, C, D, VolumeCluster, database
 
 SET = {"volume": DATA, "standby": "s2", "source": A, "target": B, "interval_ms": 5_000, "pause_max_ms": 100}

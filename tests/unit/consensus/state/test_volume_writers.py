@@ -4,12 +4,12 @@ import pytest
 from msgspec.structs import replace
 
 from consensus.state.commands import ConfirmVolume, Reservation, ReserveVolumes
-from consensus.state.volume_writers import added_writers, engine_name_of, linked_writers
+from consensus.state.queries.volumes.writers import added_writers, engine_name_of, linked_writers
 from node.runtime.docker.ownership import volume_name
-from orca.model.job_derivation import ONE_OFF, job_of
-from orca.model.mount_options import MountOptions
-from orca.model.spec import MountKind, MountSpec, PlacementSpec
-from orca.model.storage import volumes_of
+from orca.model.spec.job_derivation import ONE_OFF, job_of
+from orca.model.spec.mount_options import MountOptions
+from orca.model.spec.service import MountKind, MountSpec, PlacementSpec
+from orca.model.volumes.storage import volumes_of
 from tests.support.consensus.desired_state import make_spec
 from tests.support.node.latest_schema import Upgraded
 

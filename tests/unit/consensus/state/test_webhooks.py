@@ -17,9 +17,9 @@ from consensus.state.commands import (
     SettleWebhook,
 )
 from consensus.state.commands.credentials import EnableWebhook
-from consensus.state.webhook_access import has_lost_access
+from consensus.state.queries.access.webhook_access import has_lost_access
+from orca.model.access.roles_and_ca_states import ApiRole
 from orca.model.ids import NodeId, ProjectName, SecretId, WebhookId
-from orca.model.roles_and_ca_states import ApiRole
 from tests.support.consensus.desired_state import Cluster
 from tests.support.consensus.state.command_builders import admit, done, refused
 

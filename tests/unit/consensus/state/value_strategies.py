@@ -5,7 +5,7 @@ from typing import Any
 from hypothesis import strategies as st
 
 from orca.model.ids import AllocationId, NodeId, RequestId, SecretId, ServiceId, SpecRevision, TokenId
-from orca.model.spec import RouteSpec
+from orca.model.spec.service import RouteSpec
 from orca.model.units import WallMs
 
 Drawn = st.SearchStrategy[Any]

@@ -11,12 +11,12 @@ from trio.testing import MockClock
 from consensus.postgres.group import GroupPhase, PostgresGroup
 from consensus.raft import PeerProgress
 from consensus.state.cluster import ClusterState
-from consensus.state.records import NodeRecord
+from consensus.state.records.nodes import NodeRecord
 from node.agent.handover.driver import HANDOVER_S, Handover
 from node.agent.handover.policy import HandoverStep, database_step, next_leader, staying_nodes
 from orca.errors import NotLeaderError
-from orca.model.ingress_facts import IngressFacts
-from orca.model.node import NodeAvailability, NodeFacts
+from orca.model.nodes.facts import NodeAvailability, NodeFacts
+from orca.model.nodes.ingress_facts import IngressFacts
 from orca.model.postgres import PostgresReport, PostgresRole
 
 SERVICE = "shop/db"

@@ -7,7 +7,7 @@ import trio
 
 from consensus.state.commands import DrainNode, StopService
 from consensus.state.commands.failover import SwitchProject
-from consensus.state.volume_queries import volumes_on
+from consensus.state.queries.volumes.locations import volumes_on
 from node.agent.handover.driver import Handover
 from node.agent.handover.policy import HandoverStep, project_step
 from orca.cli.servers.reboot_plan import project_risk

@@ -3,13 +3,13 @@
 import msgspec
 import pytest
 
-from consensus.state.records import AlertActionRecord, AlertMarkRecord
+from consensus.state.records.alerts import AlertActionRecord, AlertMarkRecord
 from node.alerts.acknowledgements import resolutions, silence_matches, with_operator_actions
 from node.alerts.rule_docs import rule_views
 from node.alerts.rule_engine import evaluate, service_of
 from node.monitoring.alert_rules import RULES
-from orca.model.alert import AlertRule, AlertState, AlertView, SilenceView
-from orca.model.event import EventKind
+from orca.model.alerts.views import AlertRule, AlertState, AlertView, SilenceView
+from orca.model.events import EventKind
 from orca.model.ids import ProjectName, ServiceId, SilenceId
 from orca.model.units import WallMs
 from tests.unit.node.alerts.test_rule_engine import MEMBERS, N1, N2, NAMES, WEB, History

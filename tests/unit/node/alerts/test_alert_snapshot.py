@@ -3,7 +3,7 @@
 import trio
 
 from node.alerts.alert_snapshot import POLLING_WAIT_S, WAIT_S, AlertSnapshot
-from node.core.wakeup import Wakeup
+from node.core.tasks.wakeup import Wakeup
 from tests.unit.node.alerts.diagnosis.test_root_cause import LOOP, alert
 
 

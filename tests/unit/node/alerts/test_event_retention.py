@@ -6,7 +6,7 @@ import pytest
 
 from node.alerts.event_retention import RetainedEvents
 from node.monitoring.event_log_reader import subject_exists
-from orca.model.alert import AlertRule, AlertState
+from orca.model.alerts.views import AlertRule, AlertState
 from orca.model.ids import ServiceId
 from tests.support.node.scheduling import Admitted
 from tests.unit.node.alerts.test_rule_engine import N1, N2, History, K

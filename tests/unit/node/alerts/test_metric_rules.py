@@ -6,11 +6,11 @@ import pytest
 from node.alerts.rule_docs import rule_views
 from node.alerts.rule_engine import evaluate, service_of
 from node.monitoring.alert_rules import RULES, THRESHOLD_RULES
-from orca.model.alert import AlertRule, AlertState
-from orca.model.custom_alert_rule import CUSTOM_RULE_PREFIX
-from orca.model.event import EventKind, Severity
+from orca.model.alerts.custom_rules import CUSTOM_RULE_PREFIX
+from orca.model.alerts.views import AlertRule, AlertState
+from orca.model.events import EventKind, Severity
 from orca.model.ids import NodeId
-from orca.model.job_derivation import RUN_OVERDUE, RUN_TIMED_OUT
+from orca.model.spec.job_derivation import RUN_OVERDUE, RUN_TIMED_OUT
 from orca.model.units import WallMs
 from tests.unit.node.alerts.test_rule_engine import N1, N2, NAMES, WEB, History
 

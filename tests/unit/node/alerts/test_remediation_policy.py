@@ -10,13 +10,13 @@ from node.alerts.remediation_policy import HOUR_MS, allowed, candidates
 from node.api.caller import Caller
 from node.api.query_param_types import EVENTS_LIMIT_MAX
 from orca.config import AutoRemediateSection
-from orca.model.alert import AlertDeed, AlertRule, AlertState, AlertView, SilenceView
-from orca.model.core_api_view import DeployRequest, FieldChange
-from orca.model.event import EventKind, Severity
+from orca.model.access.api_tokens_and_audit import AuditView
+from orca.model.access.roles_and_ca_states import ApiRole, Author
+from orca.model.alerts.remedies import Remedy, RemedyAction
+from orca.model.alerts.views import AlertDeed, AlertRule, AlertState, AlertView, SilenceView
+from orca.model.deploys.requests import DeployRequest, FieldChange
+from orca.model.events import EventKind, Severity
 from orca.model.ids import LogIndex, ServiceId, SilenceId, SpecRevision
-from orca.model.remedy import Remedy, RemedyAction
-from orca.model.roles_and_ca_states import ApiRole, Author
-from orca.model.token_audit_view import AuditView
 from orca.model.units import WallMs
 from tests.support.node.api.crash_loop import crashing
 from tests.support.node.api.endpoints import Endpoints

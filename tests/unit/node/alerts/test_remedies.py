@@ -11,11 +11,11 @@ from node.alerts.diagnosis.headline import alert_headline
 from node.alerts.remediation_policy import allowed
 from node.alerts.remedies import remedies_of, why_no_remedy
 from orca.config import AutoRemediateSection
-from orca.model.alert import AlertRule, AlertState, AlertView, CauseKind, PossibleCause
-from orca.model.event import Severity
+from orca.model.alerts.incident_evidence import ChangeSupport, RecentChange
+from orca.model.alerts.remedies import CauseFix, Remedy, RemedyAction
+from orca.model.alerts.views import AlertRule, AlertState, AlertView, CauseKind, PossibleCause
+from orca.model.events import Severity
 from orca.model.ids import ServiceId, SpecRevision
-from orca.model.incident_evidence import ChangeSupport, RecentChange
-from orca.model.remedy import CauseFix, Remedy, RemedyAction
 from tests.support.node.api.fake_node import spec
 from tests.support.orca.commands.views import NOW_MS, allocation_view, service
 from tests.unit.node.alerts.diagnosis.impact.test_assessment import alert as surge

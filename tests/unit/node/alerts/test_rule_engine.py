@@ -6,8 +6,8 @@ from node.alerts.previous_occurrence import describe_occurrence
 from node.alerts.rule_engine import evaluate
 from node.monitoring.alert_rules import RULES
 from node.runtime.gpu.fault_messages import fault_severity
-from orca.model.alert import AlertRule, AlertState, AlertView
-from orca.model.event import EventKind, NodeEvent, Severity
+from orca.model.alerts.views import AlertRule, AlertState, AlertView
+from orca.model.events import EventKind, NodeEvent, Severity
 from orca.model.ids import AllocationId, NodeId, ServiceId, SpecRevision
 from orca.model.units import WallMs
 

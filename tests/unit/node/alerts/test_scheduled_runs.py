@@ -5,7 +5,7 @@ import pytest
 from node.alerts.diagnosis.timeline import timeline_of
 from node.alerts.event_retention import RetainedEvents
 from node.alerts.rule_engine import evaluate
-from orca.model.event import EventKind, NodeEvent, Severity
+from orca.model.events import EventKind, NodeEvent, Severity
 
 K = EventKind
 MANUAL = "shop/export-run-9e4cd7"

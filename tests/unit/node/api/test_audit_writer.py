@@ -7,9 +7,9 @@ import trio.testing
 from consensus.state.commands import RecordAuditEvent
 from node.api.audit_writer import KINDS_MAX, WAITING_MAX, WINDOW_S, AuditedAction, AuditTrail, RejectionAggregator
 from node.api.caller import Caller
-from node.core.clock_and_ids import SystemIds
+from node.core.clock.real_clock import SystemIds
 from orca.errors import ForbiddenError, NotLeaderError, ProposalLostError, UnauthorizedError
-from orca.model.roles_and_ca_states import ApiRole, Author
+from orca.model.access.roles_and_ca_states import ApiRole, Author
 from orca.model.units import Instant, WallMs
 
 CI = Caller(actor="token:ci", origin="tcp:10.0.0.9:1", role=ApiRole.VIEWER)

@@ -9,7 +9,7 @@ import pytest
 import trio
 import trio.testing
 
-from consensus.state.handlers.tokens import api_token_problem
+from consensus.state.handlers.access.tokens import api_token_problem
 from node.api.auth_throttle import ADDRESSES_MAX, BURST, FailureLimiter
 from node.api.authentication import RECHECK_S, Authenticator, ClientAuth, is_loopback
 from node.api.caller import Peer, PeerKind
@@ -17,10 +17,10 @@ from node.api.forwarded_identity import ForwardedIdentity, verify_identity
 from node.api.local_access.policy import LoopbackTrust
 from orca.errors import ErrorEnvelope, ForbiddenError, RateLimitedError, UnauthorizedError
 from orca.http import Request
-from orca.model.api_token import ApiToken, make_api_token, parse_api_token
-from orca.model.core_api_view import DeployRequest
+from orca.model.access.api_token import ApiToken, make_api_token, parse_api_token
+from orca.model.access.roles_and_ca_states import ApiRole, Author, TokenGrant
+from orca.model.deploys.requests import DeployRequest
 from orca.model.ids import TokenId
-from orca.model.roles_and_ca_states import ApiRole, Author, TokenGrant
 from orca.model.units import Instant, WallMs
 from tests.support.node.api.fake_node import FakeControl, spec
 from tests.support.node.api.raw import make_api

@@ -22,11 +22,13 @@ from orca.errors import (
     PeerProtocolError,
     UnauthorizedError,
 )
-from orca.model.core_api_view import DeployRequest, LogRecord, NodeSilence
-from orca.model.event import EventKind, NodeEvent
+from orca.model.access.roles_and_ca_states import ApiRole, Author, TokenGrant
+from orca.model.deploys.requests import DeployRequest
+from orca.model.events import EventKind, NodeEvent
 from orca.model.ids import AllocationId, LogIndex, NodeId, ProjectName, SecretId, StateRevision, TokenId
-from orca.model.member_view import MemberState, MemberView
-from orca.model.roles_and_ca_states import ApiRole, Author, TokenGrant
+from orca.model.monitoring.views import LogRecord
+from orca.model.nodes.members import MemberState, MemberView
+from orca.model.observation import NodeSilence
 from orca.model.units import WallMs
 from tests.support.node.api.fake_node import NODE, REPLICA, WEB, FakeControl, event, spec
 from tests.support.node.api.raw import Told, make_api

@@ -15,7 +15,7 @@ from node.cluster.secrets.credential_keys import CredentialKeys
 from node.cluster.secrets.spec_credentials import SpecCredentials
 from orca.errors import ConflictError
 from orca.http import Request
-from orca.model.placement_and_drain_view import LabelRequest
+from orca.model.nodes.placement import LabelRequest
 
 
 class Cluster:

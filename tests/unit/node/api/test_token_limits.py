@@ -14,14 +14,15 @@ from node.api.token_limits import BY_FIELD, LIMITS, Reach, settings
 from node.services.host_access_policy import check_confined, check_nothing_added
 from node.workloads.images.build_permissions import check_confined_options
 from orca.errors import ForbiddenError
-from orca.model.build import BuildOptions
-from orca.model.container_options import ContainerOptions, DeviceRequest, Hook
-from orca.model.core_api_view import DeployRequest, ImageBuild
-from orca.model.mount_options import MountOptions
-from orca.model.network_options import AddressPool, NetworkAttachment, NetworkDefinition, NetworkOptions
-from orca.model.roles_and_ca_states import ApiRole
-from orca.model.spec import ContainerImage, MountKind, MountSpec, ServiceSpec, Ulimit, WasmModule
-from orca.model.standby_setting import StandbySpec
+from orca.model.access.roles_and_ca_states import ApiRole
+from orca.model.deploys.requests import DeployRequest
+from orca.model.images.build import BuildOptions
+from orca.model.images.build_request import ImageBuild
+from orca.model.spec.container_options import ContainerOptions, DeviceRequest, Hook
+from orca.model.spec.file_standby import StandbySpec
+from orca.model.spec.mount_options import MountOptions
+from orca.model.spec.network_options import AddressPool, NetworkAttachment, NetworkDefinition, NetworkOptions
+from orca.model.spec.service import ContainerImage, MountKind, MountSpec, ServiceSpec, Ulimit, WasmModule
 from tests.support.consensus.desired_state import Cluster
 from tests.support.node.api.endpoints import ROUTES
 from tests.unit.docs import token_limits as page

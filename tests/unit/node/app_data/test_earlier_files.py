@@ -16,10 +16,10 @@ from node.app_data.history.rpc import FoundSnapshot, HistoryReply
 from node.app_data.pool.history_record import History
 from orca.commands.copy.earlier import Versions, version_at
 from orca.errors import InvalidRequestError, NotAvailableError, NotFoundError
-from orca.model.earlier_files import FileQuery, Version
-from orca.model.failover import SnapshotId
-from orca.model.replica_path import ReplicaPathKind
-from orca.model.spec import MountSpec
+from orca.model.failover.reports import SnapshotId
+from orca.model.replicas.paths import ReplicaPathKind
+from orca.model.restores.earlier_files import FileQuery, Version
+from orca.model.spec.service import MountSpec
 from tests.support.consensus.desired_state import Cluster, make_spec
 
 GROUP = SimpleNamespace(id="g")

@@ -2,9 +2,9 @@
 
 from consensus.state.commands import StopService
 from consensus.state.commands.failover import SwitchProject
-from node.app_data.failover_events import FailoverEvents
-from orca.model.event import EventKind, NodeEvent, Severity
-from orca.model.failover import CopyFault, HoldDelay
+from node.app_data.failover.events import FailoverEvents
+from orca.model.events import EventKind, NodeEvent, Severity
+from orca.model.failover.reports import CopyFault, HoldDelay
 from tests.support.consensus.scheduler.failover_world import FailoverWorld
 
 

@@ -7,7 +7,7 @@ import pytest
 
 from node.app_data.write_settings import with_start_script
 from node.services.spec_adaptation import with_append_only_setting
-from orca.model.spec import MountSpec
+from orca.model.spec.service import MountSpec
 from tests.support.consensus.desired_state import Cluster, make_spec
 
 SETTING = "\nautosave_on_changes true\nautosave_interval 1\n"

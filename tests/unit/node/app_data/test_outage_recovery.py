@@ -1,9 +1,9 @@
 """Advice during an outage names a command that works in that situation, and never one that loses more than needed."""
 
-from consensus.state.records import BackupsRecord
-from consensus.state.releases import is_safe_rollback, suggested_rollback
-from consensus.state.repository_records import ItemStatus, RepositoryRecord, RepositorySettings, RepositoryStatus
-from consensus.state.volume_queries import describe_losses
+from consensus.state.queries.services.releases import is_safe_rollback, suggested_rollback
+from consensus.state.queries.volumes.locations import describe_losses
+from consensus.state.records.backup_repository import ItemStatus, RepositoryRecord, RepositorySettings, RepositoryStatus
+from consensus.state.records.backups import BackupsRecord
 from node.alerts.diagnosis.cluster_reader import ClusterReader
 from node.services.views import service_view
 from orca.model.postgres import PostgresSpec

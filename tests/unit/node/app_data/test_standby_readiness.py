@@ -6,10 +6,10 @@ import trio.lowlevel
 
 from node.app_data.standby_readiness import GRACE_S, RECHECK_S, StandbyReadiness
 from node.cluster.fact_publisher import LocalNode
-from node.core.observed_state import ObservedTable
+from node.core.state.observed_state import ObservedTable
 from orca.errors import ImageNotFoundError
-from orca.model.image_pin import ImagePin, with_pin
-from orca.model.spec import ImageOrigin, MountKind, MountSpec
+from orca.model.images.pins import ImagePin, with_pin
+from orca.model.spec.service import ImageOrigin, MountKind, MountSpec
 from tests.support.consensus.scheduler.failover_world import FailoverWorld, app
 
 PINNED = with_pin(app(), ImagePin(digest="sha256:a", origin=ImageOrigin(fingerprint="a")))

@@ -7,10 +7,10 @@ from node.alerts.rule_engine import evaluate
 from node.cluster.cut_off import may_be_cut_off
 from node.cluster.membership.member_events import MemberEventRecorder
 from node.cluster.membership.suspicion_reporting import LASTING_MS, SuspicionFilter
-from node.core.event_identity import EventDraft, Wording, shared_fingerprint
+from node.core.monitoring.event_identity import EventDraft, Wording, shared_fingerprint
 from node.monitoring.event_merge import Cursor, NodePage, merge_events, merge_pages
-from orca.model.event import EventKind, NodeEvent
-from orca.model.member_view import MemberState, MemberView
+from orca.model.events import EventKind, NodeEvent
+from orca.model.nodes.members import MemberState, MemberView
 from tests.support.gossip.rpc.memory_backend import make_member
 
 NAMES = {name: name for name in ("n1", "n2", "n3", "n4", "n5")}

@@ -7,12 +7,12 @@ import pytest
 
 from consensus.state.commands import AcquireLease, LeaseRef, ReleaseLeases
 from orca.errors import ConflictError, InvalidRequestError, NotFoundError
+from orca.model.access.roles_and_ca_states import Author
 from orca.model.ids import ServiceId, singleton_lease
-from orca.model.node import NodeAvailability
-from orca.model.placement_and_drain_view import CordonRequest, DrainRequest, LabelRequest, UndrainRequest
-from orca.model.rebalance_view import RebalanceRequest, Rebalancing
-from orca.model.roles_and_ca_states import Author
-from orca.model.spec import MountSpec, PlacementSpec, Resources, SingletonSpec
+from orca.model.nodes.facts import NodeAvailability
+from orca.model.nodes.placement import CordonRequest, DrainRequest, LabelRequest, UndrainRequest
+from orca.model.nodes.rebalancing import RebalanceRequest, Rebalancing
+from orca.model.spec.service import MountSpec, PlacementSpec, Resources, SingletonSpec
 from orca.model.units import MilliCpu, WallMs
 from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.scheduler.fake_world import make_node

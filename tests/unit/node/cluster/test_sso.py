@@ -7,13 +7,13 @@ import trio
 from trio.testing import wait_all_tasks_blocked
 
 from consensus.state.cluster import ClusterState
-from consensus.state.records import ClusterSettings
+from consensus.state.records.cluster_settings import ClusterSettings
 from node.cluster.sso import provider
 from node.cluster.sso.identity import identity_of
 from node.cluster.sso.operations import BURST, CONCURRENT_MAX, CONCURRENT_PER_ADDRESS_MAX, SingleSignOn
 from node.cluster.sso.validation import checked_principal, checked_settings
 from orca.errors import InvalidRequestError, RateLimitedError
-from orca.model.sso import CLI_REDIRECT_URI, SsoSettings
+from orca.model.access.sso import CLI_REDIRECT_URI, SsoSettings
 
 VERIFIED = {"email": "Dev@Example.com", "email_verified": True}
 

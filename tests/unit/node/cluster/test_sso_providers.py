@@ -14,7 +14,7 @@ from node.cluster.sso.denial import no_access_error
 from node.cluster.sso.validation import DISCOVERY_PATH
 from orca.errors import ForbiddenError, NotAvailableError, UnauthorizedError
 from orca.http import HttpReply
-from orca.model.sso import CLI_REDIRECT_URI, SsoSettings
+from orca.model.access.sso import CLI_REDIRECT_URI, SsoSettings
 
 ISSUER = "https://id.test"
 SECRET = "a secret+with%41odd:characters&=~"

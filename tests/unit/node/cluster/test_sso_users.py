@@ -9,7 +9,6 @@ import trio
 from msgspec.structs import replace
 from trio.testing import wait_all_tasks_blocked
 
-from consensus.state.approvals import is_unlimited
 from consensus.state.commands import (
     CreateApiToken,
     CreateWebhook,
@@ -21,11 +20,12 @@ from consensus.state.commands import (
 from consensus.state.commands.base import SCHEMA
 from consensus.state.commands.credentials import EnableWebhook
 from consensus.state.commands.sso import PutSso, PutSsoRule, RemoveSso, RemoveSsoRule, RevokeSsoUser
+from consensus.state.queries.ingress.approvals import is_unlimited
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
 from node.cluster.sso import provider
 from node.cluster.sso.identity import identity_of
 from node.cluster.sso.operations import CONCURRENT_PER_ADDRESS_MAX, SingleSignOn
-from node.core.proposer import Proposer
+from node.core.state.proposer import Proposer
 from orca.errors import (
     ConflictError,
     ForbiddenError,
@@ -33,8 +33,8 @@ from orca.errors import (
     NotFoundError,
     RateLimitedError,
 )
-from orca.model.roles_and_ca_states import ApiRole, Author
-from orca.model.sso import CLI_REDIRECT_URI, SsoSettingsRequest
+from orca.model.access.roles_and_ca_states import ApiRole, Author
+from orca.model.access.sso import CLI_REDIRECT_URI, SsoSettingsRequest
 from tests.support.consensus.desired_state import Cluster
 from tests.support.consensus.state.command_builders import admit, done, make_join_token, redemption, refused
 from tests.unit.consensus.state.test_sso import PROVIDER, SETTINGS, WEBHOOK, rule

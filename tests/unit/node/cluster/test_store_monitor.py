@@ -6,10 +6,10 @@ from node.alerts.event_retention import RetainedEvents
 from node.alerts.rule_engine import evaluate
 from node.cluster.fact_publisher import LocalNode
 from node.cluster.store_monitor import CHECK_S, monitor_store
-from node.core.observed_state_watch import WatchedObservedTable
+from node.core.state.observed_state_watch import WatchedObservedTable
 from node.store.event_recorder import EventRecorder
-from orca.model.alert import AlertState
-from orca.model.event import EventKind, NodeEvent, Severity
+from orca.model.alerts.views import AlertState
+from orca.model.events import EventKind, NodeEvent, Severity
 from tests.support.consensus.scheduler.fake_world import make_node
 
 

@@ -8,8 +8,8 @@ from urllib.parse import quote, quote_plus
 
 import pytest
 
-from node.core.credential_masking import MASK, KnownValues
-from node.core.redaction import REDACTED, without_secrets
+from node.core.secrets.credential_masking import MASK, KnownValues
+from node.core.secrets.redaction import REDACTED, without_secrets
 
 WRITERS = {
     "plain": str,

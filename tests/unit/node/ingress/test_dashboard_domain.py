@@ -3,12 +3,12 @@
 import pytest
 from msgspec.structs import replace
 
-from consensus.state.traffic_claims import dashboard_rival
-from node.core.observed_state import ObservedTable
+from consensus.state.queries.ingress.traffic_claims import dashboard_rival
+from node.core.state.observed_state import ObservedTable
 from node.ingress.incremental_route_builder import RouteCache
-from orca.model.domains import DASHBOARD_SERVICE
-from orca.model.ingress import IngressSpec
-from orca.model.spec import PortSpec, RouteSpec
+from orca.model.ingress.domains import DASHBOARD_SERVICE
+from orca.model.spec.ingress import IngressSpec
+from orca.model.spec.service import PortSpec, RouteSpec
 from tests.support.consensus.desired_state import Cluster, make_spec
 
 DOMAIN = "orca.example.com"

@@ -3,7 +3,7 @@
 import pytest
 
 from node.ingress.drain_policy import aborts_after_drain
-from orca.model.spec import ServiceSpec
+from orca.model.spec.service import ServiceSpec
 
 
 @pytest.mark.parametrize(

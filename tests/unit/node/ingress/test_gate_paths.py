@@ -3,12 +3,12 @@
 import pytest
 from msgspec.structs import replace
 
-from node.core.observed_state import ObservedTable
+from node.core.state.observed_state import ObservedTable
 from node.ingress.gate.dialing import Path
 from node.ingress.gate.messages import Destination
 from node.ingress.gate.table_builder import build_table, loopback_entrances
-from orca.model.allocation import DesiredStatus
-from orca.model.spec import PortSpec, ServiceMode
+from orca.model.replicas.allocation import DesiredStatus
+from orca.model.spec.service import PortSpec, ServiceMode
 from tests.support.consensus.scheduler.failover_world import FailoverWorld, app
 
 

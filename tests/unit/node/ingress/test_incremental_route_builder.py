@@ -6,15 +6,15 @@ from collections.abc import Callable
 import pytest
 from msgspec.structs import replace
 
-from consensus.state.failover_records import FailoverGroup
-from consensus.state.transfer_records import VolumeRef
-from node.core.observed_state import ObservedTable
+from consensus.state.records.failover import FailoverGroup
+from consensus.state.records.volume_transfers import VolumeRef
+from node.core.state.observed_state import ObservedTable
 from node.ingress.incremental_route_builder import RouteCache
 from node.proxy.routing.route_table import RouteTable, build_route_table
-from orca.model.allocation import Endpoint, Phase
-from orca.model.failover import FailoverSpec
+from orca.model.failover.settings import FailoverSpec
 from orca.model.ids import NodeId, ProjectName
-from orca.model.spec import PortSpec, RouteSpec, ServiceSpec
+from orca.model.replicas.allocation import Endpoint, Phase
+from orca.model.spec.service import PortSpec, RouteSpec, ServiceSpec
 from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.scheduler.fake_world import World, make_node
 from tests.support.node.routes import routed_services

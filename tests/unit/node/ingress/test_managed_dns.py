@@ -6,8 +6,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from consensus.state.public_address_records import FloatingIpRecord
-from node.core.public_address.eligibility import Candidate, Rank
+from consensus.state.records.public_address import FloatingIpRecord
+from node.core.ingress.public_address.eligibility import Candidate, Rank
 from node.ingress.address_detection import dns_addresses, floating_interface
 from node.ingress.interface_addresses import InterfaceAddress
 from node.ingress.managed_dns.accounts import check_zone
@@ -17,8 +17,8 @@ from node.ingress.managed_dns.update_schedule import UpdateSchedule
 from node.ingress.managed_dns.zone_plan import ZoneGoal, ZonePlan
 from orca.config import GossipSection, NodeConfig, decode_config
 from orca.errors import InvalidConfigError, InvalidRequestError
-from orca.model.ingress_facts import IngressFacts
-from orca.model.public_address import DnsAccount, DnsProvider, ZoneRequest
+from orca.model.ingress.public_address import DnsAccount, DnsProvider, ZoneRequest
+from orca.model.nodes.ingress_facts import IngressFacts
 
 GOAL = ZoneGoal("z.test", "c", 0, 10, {"z.test": True}, frozenset({"192.0.2.1"}))
 FREE = ("z.test", "*.z.test", "www.z.test", "*.www.z.test")

@@ -6,11 +6,11 @@ import msgspec
 
 from node.ingress.certificates.ingress_ca_domains import served_domains
 from node.proxy.routing.route_table import build_route_table
-from orca.model.allocation import Endpoint, Phase
 from orca.model.ids import NodeId, ServiceId
-from orca.model.ingress import IngressSpec
-from orca.model.route_rules import RouteRules
-from orca.model.spec import PortSpec, Protocol, RouteSpec
+from orca.model.replicas.allocation import Endpoint, Phase
+from orca.model.spec.ingress import IngressSpec
+from orca.model.spec.route_rules import RouteRules
+from orca.model.spec.service import PortSpec, Protocol, RouteSpec
 from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.scheduler.fake_world import World, make_node
 from tests.support.node.routes import routed_services

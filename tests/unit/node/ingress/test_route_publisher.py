@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 import trio
 
-from node.core.observed_state_watch import WatchedObservedTable
+from node.core.state.observed_state_watch import WatchedObservedTable
 from node.ingress import route_publisher
 from tests.unit.node.ingress.test_incremental_route_builder import OWN, Node, spec
 

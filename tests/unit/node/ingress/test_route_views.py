@@ -4,12 +4,12 @@ from typing import Any
 
 from consensus.state.commands import BeginMaintenance, EndMaintenance
 from node.ingress.route_views import route_views
-from orca.model.allocation import Phase
 from orca.model.ids import NodeId, RequestId, ServiceId
-from orca.model.ingress import IngressSpec
-from orca.model.route_rules import RateSpec, RedirectSpec, RouteRules
-from orca.model.route_view import RouteView
-from orca.model.spec import PortSpec, RouteSpec
+from orca.model.ingress.routes import RouteView
+from orca.model.replicas.allocation import Phase
+from orca.model.spec.ingress import IngressSpec
+from orca.model.spec.route_rules import RateSpec, RedirectSpec, RouteRules
+from orca.model.spec.service import PortSpec, RouteSpec
 from orca.model.units import WallMs
 from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.scheduler.fake_world import World, make_node

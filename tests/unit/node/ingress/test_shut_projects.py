@@ -5,14 +5,14 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from consensus.state.restore_records import FormerService
+from consensus.state.records.restores import FormerService
 from node.ingress.gate.messages import Service
 from node.ingress.gate.table_builder import build_table
 from node.ingress.setup import Ingress
 from node.proxy.routing.request_queue import QueueDeadline
 from orca.errors import NodeUnreachableError
-from orca.model.ingress import IngressSpec, RelayedPort
-from orca.model.spec import PortSpec, RouteSpec
+from orca.model.spec.ingress import IngressSpec, RelayedPort
+from orca.model.spec.service import PortSpec, RouteSpec
 from orca.model.updates.progress import UpdatePhase
 from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.update_records import put_update

@@ -17,7 +17,7 @@ from node.monitoring.event_merge import (
     write_cursor,
 )
 from orca.errors import InvalidRequestError
-from orca.model.event import EventKind, NodeEvent
+from orca.model.events import EventKind, NodeEvent
 from orca.model.ids import LogIndex, NodeId
 from orca.model.units import WallMs
 

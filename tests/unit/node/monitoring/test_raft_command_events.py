@@ -5,9 +5,9 @@ from msgspec.structs import replace
 from consensus.replica import AppliedCommand
 from consensus.state.commands import Command, CommitPlan, RolloutUpdate, StopService
 from node.monitoring.raft_command_events import events_of
-from orca.model.core_api_view import RolloutState
-from orca.model.event import EventKind, Severity
+from orca.model.events import EventKind, Severity
 from orca.model.ids import LogIndex, RequestId, ServiceId
+from orca.model.services.views import RolloutState
 from orca.model.units import WallMs
 from tests.support.consensus.desired_state import Cluster, make_spec
 from tests.support.consensus.scheduler.fake_world import World, make_node

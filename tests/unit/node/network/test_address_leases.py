@@ -8,14 +8,14 @@ import trio
 from hypothesis import given
 from hypothesis import strategies as st
 
-from consensus.state.records import NodeRecord
+from consensus.state.records.nodes import NodeRecord
 from node.network import address_keeper
 from node.network.address_keeper import FILE_NAME, RELEASE_INTERVAL_S, AddressKeeper
 from node.network.address_leases import CROWDED_LEASES, AddressLeases, bridge_pools, owner_of
 from node.network.replica_addresses import is_reusable
 from node.runtime.network_attachment_types import Attachment
 from orca.errors import RuntimeFailedError
-from orca.model.job_derivation import SCHEDULED, job_of
+from orca.model.spec.job_derivation import SCHEDULED, job_of
 from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.scheduler.fake_world import World
 

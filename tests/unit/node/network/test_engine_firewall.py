@@ -3,7 +3,7 @@
 import pytest
 import trio
 
-from node.core.observed_state_watch import WatchedObservedTable
+from node.core.state.observed_state_watch import WatchedObservedTable
 from node.network import engine_firewall
 from node.network.engine_firewall import EngineFirewall
 from node.network.iptables import listings

@@ -4,7 +4,7 @@ import pytest
 
 from node.network.firewall.detection import active_firewalls
 from node.network.iptables.port_access import HostFilter, InputChain
-from orca.model.firewall import opening_advice
+from orca.model.network.firewall import opening_advice
 
 UFW = "-P INPUT DROP\n-A INPUT -j ufw-before-input\n-A ufw-before-input -i lo -j ACCEPT"
 REJECT = "-A INPUT -j REJECT --reject-with icmp-host-prohibited"

@@ -6,12 +6,12 @@ from types import SimpleNamespace
 import pytest
 from msgspec.structs import replace
 
-from consensus.state.update_records import UpdateRecord
+from consensus.state.records.updates import UpdateRecord
 from node.network.guest_output import HeldGuestOutput
 from orca.errors import NotAvailableError
-from orca.model.allocation import DesiredStatus
-from orca.model.failover import FailoverSpec
-from orca.model.ingress import IngressSpec
+from orca.model.failover.settings import FailoverSpec
+from orca.model.replicas.allocation import DesiredStatus
+from orca.model.spec.ingress import IngressSpec
 from orca.model.updates.progress import UpdatePhase
 from tests.support.consensus.scheduler.failover_world import FailoverWorld, app
 

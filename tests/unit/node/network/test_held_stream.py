@@ -6,7 +6,7 @@ import trio.testing
 
 from node.network.held_stream import HeldStream
 from orca.errors import NotAvailableError
-from orca.model.failover import WriteHold
+from orca.model.failover.settings import WriteHold
 
 HOLD = WriteHold(project="shop", group="g", epoch=1, timeout_s=10)
 

@@ -5,8 +5,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from node.core.clock_and_ids import SystemClock
-from node.core.observed_state_watch import WatchedObservedTable
+from node.core.clock.real_clock import SystemClock
+from node.core.state.observed_state_watch import WatchedObservedTable
 from node.network import iptables_sync
 from node.network.forwarding_table import AddressMapping, Container, ServiceRoute, Table
 from node.network.iptables.rules import Chains, restore_input

@@ -1,7 +1,7 @@
 """The copy of iptables' INPUT keeps its order and its matches. `test_used_server.py` tries it on real firewalls."""
 
 from node.network.firewall.mirror_rules import iptables_mirror
-from orca.model.spec import PortSpec, Protocol
+from orca.model.spec.service import PortSpec, Protocol
 
 PORTS = [PortSpec(port=53, host_port=5353, protocol=Protocol.UDP, host_ip="192.0.2.1")]
 

@@ -3,7 +3,7 @@
 import pytest
 
 from node.network.iptables.port_access import HostFilter, Opening, PortAccess
-from orca.model.ingress import RelayedPort
+from orca.model.spec.ingress import RelayedPort
 
 PORT = RelayedPort(listen=7002, port=7000)
 MANUAL = "! -s 192.0.2.0/24 -i eth0 -p tcp -m conntrack --ctorigdstport 7002 --ctdir ORIGINAL -j DROP"

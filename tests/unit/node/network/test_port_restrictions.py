@@ -9,15 +9,15 @@ import trio
 from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
-from node.core.observed_state_watch import WatchedObservedTable
+from node.core.state.observed_state_watch import WatchedObservedTable
 from node.mesh import rpc
 from node.network.port_restrictions import PortRestrictions
 from node.services.deploys.reach import Reach
 from node.services.operations import ServiceOperations
 from orca.errors import ConflictError, NodeUnreachableError
-from orca.model.core_api_view import RollbackRequest
-from orca.model.project_view import ProjectRollbackRequest
-from orca.model.spec import PortSpec
+from orca.model.deploys.requests import RollbackRequest
+from orca.model.projects.views import ProjectRollbackRequest
+from orca.model.spec.service import PortSpec
 from tests.support.node.restores import ANN, RestoreWorld
 from tests.unit.node.network.test_port_access import MANUAL, host
 from tests.unit.node.services.restores.test_restores import deploy, web

@@ -9,16 +9,16 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from consensus.state.records import NodeRecord
-from node.core.observed_state import ObservedTable
+from consensus.state.records.nodes import NodeRecord
+from node.core.state.observed_state import ObservedTable
 from node.network.forwarding_table import Inherited, Table
 from node.network.iptables.rules import Chains, restore_input
 from node.network.service_addresses import AddressBook, range_of
 from node.network.service_directory import STARTING_MS, Directory
 from node.runtime.network_attachment_types import Attachment
-from orca.model.allocation import Phase
 from orca.model.ids import NodeId, ProjectName, ServiceId
-from orca.model.rollout_settings import DeployStrategy
+from orca.model.replicas.allocation import Phase
+from orca.model.spec.rollout import DeployStrategy
 from orca.model.units import WallMs
 from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.scheduler.fake_world import World

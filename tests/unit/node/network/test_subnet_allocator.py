@@ -9,8 +9,8 @@ from consensus.state.apply import apply
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import AdmitNode, RemoveNode
 from consensus.state.commands.base import SCHEMA
-from node.core.clock_and_ids import SystemClock, SystemIds
-from node.core.proposer import Proposer
+from node.core.clock.real_clock import SystemClock, SystemIds
+from node.core.state.proposer import Proposer
 from node.network import subnet_allocator
 from node.network.subnet_allocator import SubnetAllocator
 

@@ -5,7 +5,7 @@ import pytest
 from node.proxy.access.cluster_rate_limit import KEYS_MAX, REPORTED_KEYS_MAX, SPAN_S, ClusterRates, key_hash
 from node.proxy.access.rate_limit import RateLimiter
 from orca.model.ids import NodeId
-from orca.model.route_rules import RateSpec
+from orca.model.spec.route_rules import RateSpec
 
 KEY = ("default/web", "203.0.113.7")
 STEP_S = 0.01

@@ -9,13 +9,13 @@ from collections.abc import Iterator, Sequence
 
 import h11
 
-from node.core.client_address import Origin, origin_of
+from node.core.ingress.client_address import Origin, origin_of
 from node.proxy.http1.header_forwarding_rules import request_fields, response_fields, sane_request_id
 from node.proxy.http1.header_parser import Field, parse_request_head, parse_response_head
 from node.proxy.routing.route_policy import RoutePolicy, compile_policy
 from node.proxy.routing.route_table import normalize_host
 from node.proxy.serving.fast_parser import LINES_KEPT, PlainReader, PlainRequest, PlainResponse
-from orca.model.route_rules import RouteRules
+from orca.model.spec.route_rules import RouteRules
 
 LINES = (
     *(b"Host: a.org", b"host:A.ORG:81", b"Host: [::1]:8", b"HOST:\ta.org ", b"Host: a/b", b"Host:"),

@@ -11,7 +11,7 @@ from node.proxy.holding import held_output
 from node.proxy.holding.confirmations import ProxyConfirmations
 from node.proxy.holding.held_output import HeldOutput, SharedBacklog
 from node.proxy.transport.epoll_reactor import Reactor
-from orca.model.failover import WriteHold
+from orca.model.failover.settings import WriteHold
 
 HOLD = WriteHold(project="shop", group="g1", epoch=1, timeout_s=30.0)
 BLOCK = bytes(64 * 1024)

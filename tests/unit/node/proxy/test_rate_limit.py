@@ -4,7 +4,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from node.proxy.access.rate_limit import RateLimiter, client_key
-from orca.model.route_rules import RateSpec
+from orca.model.spec.route_rules import RateSpec
 
 A = ("web", "192.0.2.1")
 

@@ -5,8 +5,8 @@ import pytest
 from node.proxy.http1.header_parser import parse_request_head
 from node.proxy.http1.path_normalization import stays_below
 from node.proxy.routing.route_table import RoutedService, build_route_table
-from orca.model.route_rules import AskSpec, RouteRules
-from orca.model.spec import RouteSpec
+from orca.model.spec.route_rules import AskSpec, RouteRules
+from orca.model.spec.service import RouteSpec
 
 PASSWORD = RouteRules(users="shop/users")
 RESTRICTIONS = [

@@ -21,7 +21,7 @@ from node.proxy.routing.route_table import (
 )
 from node.proxy.routing.weighted_round_robin import turns_of
 from orca.model.ids import AllocationId, ServiceId, SpecRevision
-from orca.model.spec import RouteSpec
+from orca.model.spec.service import RouteSpec
 from orca.model.units import Instant
 from tests.support.example_counts import examples
 

@@ -8,8 +8,8 @@ import pytest
 from node.proxy.routing import route_table
 from node.proxy.routing.route_table import RoutedService, build_route_table
 from node.proxy.shared_state import ProxyLimits, ProxyState
-from orca.model.ingress import RelayedPort
-from orca.model.spec import RouteSpec
+from orca.model.spec.ingress import RelayedPort
+from orca.model.spec.service import RouteSpec
 from tests.unit.node.proxy.test_route_table import service, target
 
 DOMAINS = (None, "a.test", "A.test.", "b.test", "*.test")

@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from node.proxy.upload_window import REMEMBERED_S, UploadSpeeds, UploadWindow
-from orca.model.failover import WriteHold
+from orca.model.failover.settings import WriteHold
 
 KIB = 1024
 MIB = 1024 * KIB

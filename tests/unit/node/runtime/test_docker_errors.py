@@ -5,7 +5,7 @@ import pytest
 from node.alerts.possible_causes import start_error_causes
 from node.runtime.docker.errors import DockerApiError, as_error, image_error
 from orca.errors import OrcaError, PortTakenError
-from orca.model.failure_hints import with_hint
+from orca.model.replicas.failure_hints import with_hint
 
 IMAGE = "registry.example/rate-limiter/forbidden:1"
 GET = 'Get "https://registry.example/v2/"'

@@ -6,8 +6,8 @@ import trio
 
 from node.runtime.docker.image.durability import ImageDurability
 from node.runtime.docker.image.pull_and_build import Images
-from orca.model.image_pin import ImagePin
-from orca.model.spec import PullPolicy
+from orca.model.images.pins import ImagePin
+from orca.model.spec.service import PullPolicy
 
 
 class SlowInventory:

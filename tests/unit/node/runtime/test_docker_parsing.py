@@ -34,7 +34,7 @@ from orca.errors import (
     RuntimeFailedError,
 )
 from orca.model.ids import AllocationId, BlobDigest, ClusterId, NodeId, ProjectName, ServiceName, SpecRevision
-from orca.model.spec import ContainerImage, FileSpec, MountKind, MountSpec, PortSpec, ServiceSpec, WasmModule
+from orca.model.spec.service import ContainerImage, FileSpec, MountKind, MountSpec, PortSpec, ServiceSpec, WasmModule
 from orca.model.units import WallMs
 
 

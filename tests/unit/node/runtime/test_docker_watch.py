@@ -17,8 +17,8 @@ from node.runtime.docker.image.durability import ImageDurability
 from node.runtime.docker.image.pull_and_build import Images
 from node.workloads.local_logs_exec import STATS_DEADLINE_S
 from orca.errors import InstanceNotFoundError, RuntimeUnavailableError
-from orca.model.image_pin import ImagePin
-from orca.model.spec import PullPolicy
+from orca.model.images.pins import ImagePin
+from orca.model.spec.service import PullPolicy
 
 DETECTION_S = 5.0
 """What is promised between the last word of an engine and its loss."""

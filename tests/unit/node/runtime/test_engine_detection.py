@@ -6,8 +6,8 @@ import pytest
 
 from node.runtime.docker.engine.detection import read_engine, require_reachable
 from orca.errors import RuntimeFailedError
-from orca.model.container_engine import ContainerEngine
-from orca.model.spec import ExecCheck, ProbeSpec, RouteSpec, TcpCheck
+from orca.model.nodes.container_engine import ContainerEngine
+from orca.model.spec.service import ExecCheck, ProbeSpec, RouteSpec, TcpCheck
 from tests.support.consensus.desired_state import make_spec
 
 ROOTLESS = ContainerEngine(is_rootless=True)

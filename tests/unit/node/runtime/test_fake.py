@@ -7,9 +7,9 @@ import trio
 
 from node.runtime.interface import InstanceExited, InstanceState, LogStream, Workload
 from orca.errors import ImageNotFoundError, RuntimeFailedError, RuntimeUnavailableError
-from orca.model.allocation import PrepareProgress
 from orca.model.ids import AllocationId, ClusterId, NodeId, ServiceId, ServiceName, SpecRevision
-from orca.model.spec import ContainerImage, PortSpec, ServiceSpec
+from orca.model.replicas.allocation import PrepareProgress
+from orca.model.spec.service import ContainerImage, PortSpec, ServiceSpec
 from tests.support.contracts.runtime import Recorder, launch, running
 from tests.support.fakes.runtime import FakeEngine, FakeRuntime, Script
 

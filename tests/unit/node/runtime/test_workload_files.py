@@ -10,7 +10,7 @@ import pytest
 from node.runtime.workload_files import WorkloadFiles, is_in_memory, memory_directory, memory_places
 from orca.errors import NotAvailableError
 from orca.model.ids import AllocationId, BlobDigest, LeaseEpoch
-from orca.model.spec import FileSpec, ServiceSpec, SingletonSpec
+from orca.model.spec.service import FileSpec, ServiceSpec, SingletonSpec
 from tests.support.consensus.desired_state import make_spec
 
 A = AllocationId("a")

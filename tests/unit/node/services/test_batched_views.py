@@ -5,8 +5,8 @@ import trio
 
 from node.services.batched_views import StateSnapshot
 from node.services.views import service_view
-from orca.model.core_api_view import AllocationView, ServiceView
 from orca.model.ids import ServiceId
+from orca.model.services.views import AllocationView, ServiceView
 from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.scheduler.fake_world import World, make_node
 

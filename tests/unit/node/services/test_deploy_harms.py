@@ -4,8 +4,8 @@ import pytest
 from msgspec.structs import replace
 
 from node.services.deploys.harms import abandoned_history, find_harms
-from orca.model.failover import FailoverSpec, HistorySpec
-from orca.model.spec import MountSpec, PlacementSpec, RouteSpec
+from orca.model.failover.settings import FailoverSpec, HistorySpec
+from orca.model.spec.service import MountSpec, PlacementSpec, RouteSpec
 from tests.support.consensus.scheduler.failover_world import FailoverWorld, app
 
 UNMOUNTED = "unmounts volume shop/data, which has the data of shop/web at /data"

@@ -4,10 +4,10 @@ import pytest
 
 from node.services.request_to_command import check_locks
 from orca.errors import ConflictError, InvalidRequestError, NotFoundError
-from orca.model.core_api_view import DeployRequest
+from orca.model.access.roles_and_ca_states import Author
+from orca.model.deploys.locks import LockRequest
+from orca.model.deploys.requests import DeployRequest
 from orca.model.ids import ProjectName
-from orca.model.lock_view import LockRequest
-from orca.model.roles_and_ca_states import Author
 from orca.model.units import WallMs
 from tests.support.consensus.desired_state import make_spec
 from tests.support.node.scheduling import Admitted

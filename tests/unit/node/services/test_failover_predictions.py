@@ -5,22 +5,23 @@ from msgspec.structs import replace
 
 from consensus.scheduler.forecast import Forecast
 from consensus.state.commands.base import SCHEMA
-from consensus.state.restore_records import ServiceGoal
-from consensus.state.volume_queries import describe_losses
-from node.app_data.outage_recovery import recovery_advice
+from consensus.state.queries.volumes.locations import describe_losses
+from consensus.state.records.restores import ServiceGoal
+from node.app_data.failover.outage_recovery import recovery_advice
 from node.services.deploy_warnings import protection_warnings
 from node.services.failover_preview import failover_plans
 from node.services.placement_preview import with_placements
 from node.services.request_to_command import plan_services, put_command
 from node.services.restores.plan_review import review_goals
 from node.services.views import with_pool_reports_of
-from orca.model.core_api_view import DeployRequest, NodeView
-from orca.model.failover import FailoverSpec
-from orca.model.failover_view import FAILOVER_SETTING
-from orca.model.mount_options import MountOptions
+from orca.model.access.roles_and_ca_states import Author
+from orca.model.deploys.requests import DeployRequest
+from orca.model.failover.settings import FailoverSpec
+from orca.model.failover.views import FAILOVER_SETTING
 from orca.model.postgres import Priority
-from orca.model.roles_and_ca_states import Author
-from orca.model.spec import MountSpec
+from orca.model.services.views import NodeView
+from orca.model.spec.mount_options import MountOptions
+from orca.model.spec.service import MountSpec
 from tests.support.consensus.scheduler.failover_world import ROOM_BYTES, FailoverWorld, app
 from tests.unit.node.services.test_node_loss import about, predict
 

@@ -7,9 +7,9 @@ from msgspec.structs import replace
 
 from consensus.state.commands.base import SCHEMA
 from consensus.state.commands.following import RecordTags, SkipImages
-from consensus.state.following_queries import new_images, updater_limit
-from consensus.state.records import ApiTokenRecord
-from consensus.state.update_records import UpdateRecord
+from consensus.state.queries.updates.following import new_images, updater_limit
+from consensus.state.records.access import ApiTokenRecord
+from consensus.state.records.updates import UpdateRecord
 from node.runtime.image_identity import declared_version
 from node.services.updates.announcements import announcements
 from node.services.updates.following import policy
@@ -18,9 +18,9 @@ from node.services.updates.following.versions import is_older
 from node.services.updates.following.views import image_views
 from node.workloads.images.tag_resolution import RegistryResult
 from orca.errors import ImageNotFoundError, NotAvailableError
-from orca.model.image_pin import ImagePin, pin_of, with_pin
-from orca.model.roles_and_ca_states import ApiRole
-from orca.model.spec import ImageOrigin
+from orca.model.access.roles_and_ca_states import ApiRole
+from orca.model.images.pins import ImagePin, pin_of, with_pin
+from orca.model.spec.service import ImageOrigin
 from orca.model.updates.progress import UpdatePhase
 from orca.model.updates.setting import UpdateMode, UpdateSetting
 from tests.support.consensus.desired_state import Cluster, make_spec

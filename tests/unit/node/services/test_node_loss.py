@@ -5,18 +5,18 @@ from msgspec.structs import replace
 
 from consensus.postgres.group import GroupPhase
 from consensus.raft.config import RaftConfig
-from consensus.state.records import BackupRecord, BackupsRecord, SavedVolume
-from consensus.state.repository_records import ItemStatus, RepositoryRecord, RepositorySettings, RepositoryStatus
-from consensus.state.transfer_records import StandbyRecord, VolumeRef
-from consensus.state.volume_queries import volumes_on
-from consensus.state.volume_records import VolumeLocation
+from consensus.state.queries.volumes.locations import volumes_on
+from consensus.state.records.backup_repository import ItemStatus, RepositoryRecord, RepositorySettings, RepositoryStatus
+from consensus.state.records.backups import BackupRecord, BackupsRecord, SavedVolume
+from consensus.state.records.volume_transfers import StandbyRecord, VolumeRef
+from consensus.state.records.volumes import VolumeLocation
 from gossip.swim.config import ORCA, WAN
 from node.services.node_loss.report import predict_losses
 from node.services.node_loss.scenario import ClusterFacts
-from orca.model.allocation import Phase
-from orca.model.event import Severity
+from orca.model.events import Severity
 from orca.model.postgres import MemberFault, PostgresReport, PostgresRole, PostgresSpec, Priority
-from orca.model.spec import (
+from orca.model.replicas.allocation import Phase
+from orca.model.spec.service import (
     DependencySpec,
     DisconnectSpec,
     FileSpec,

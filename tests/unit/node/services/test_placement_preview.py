@@ -8,10 +8,11 @@ from msgspec.structs import replace
 from consensus.scheduler.forecast import Forecast
 from node.services.placement_preview import with_placements
 from node.services.request_to_command import plan_services, put_command
-from orca.model.core_api_view import DeployRequest, RolloutState
-from orca.model.node import HeldPort
-from orca.model.roles_and_ca_states import Author
-from orca.model.spec import DependencySpec, PlacementSpec, PortSpec, Resources, ServiceMode
+from orca.model.access.roles_and_ca_states import Author
+from orca.model.deploys.requests import DeployRequest
+from orca.model.nodes.facts import HeldPort
+from orca.model.services.views import RolloutState
+from orca.model.spec.service import DependencySpec, PlacementSpec, PortSpec, Resources, ServiceMode
 from tests.support.consensus.desired_state import make_spec
 from tests.unit.consensus.scheduler.three_nodes import GROUPS, ThreeNodes
 from tests.unit.node.app_data.volumes.cluster import bind

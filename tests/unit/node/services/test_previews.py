@@ -13,10 +13,10 @@ from consensus.state.commands.previews import ExpirePreview
 from consensus.state.commands.restores import ReportRestore
 from consensus.state.commands.services_and_plans import RemoveServices
 from consensus.state.commands.volume_transfers import RemoveVolume
-from consensus.state.preview_records import PreviewRecord
-from consensus.state.preview_specs import confined, own_domain
+from consensus.state.queries.previews.specs import confined, own_domain
+from consensus.state.records.previews import PreviewRecord
 from node.app_data.backups.coverage import coverage
-from node.core.wakeup import Wakeup
+from node.core.tasks.wakeup import Wakeup
 from node.services.cron.schedule_policy import scheduled
 from node.services.previews.controller import PATIENCE_S, PreviewController
 from node.services.previews.data import with_data
@@ -24,15 +24,15 @@ from node.services.previews.preparation import prepare_deploy
 from node.services.previews.status import preview_views
 from orca.cli.output.previews import preview_line
 from orca.errors import OrcaError
-from orca.model.allocation import DesiredStatus, Phase
-from orca.model.connectivity import is_isolated, network_id, options_of
-from orca.model.core_api_view import DeployRequest
-from orca.model.failover import FailoverSpec
-from orca.model.job_derivation import ONE_OFF, job_of
-from orca.model.preview import Allowance, CopyRequest
-from orca.model.restore import RestorePhase, RestorePlan, SourceKind, VolumeSource
-from orca.model.rollout_settings import DeploySpec, JobSpec
-from orca.model.spec import MountKind, MountSpec, RouteSpec, ScheduleSpec, WasmModule
+from orca.model.deploys.requests import DeployRequest
+from orca.model.failover.settings import FailoverSpec
+from orca.model.previews import Allowance, CopyRequest
+from orca.model.replicas.allocation import DesiredStatus, Phase
+from orca.model.restores.views import RestorePhase, RestorePlan, SourceKind, VolumeSource
+from orca.model.spec.connectivity import is_isolated, network_id, options_of
+from orca.model.spec.job_derivation import ONE_OFF, job_of
+from orca.model.spec.rollout import DeploySpec, JobSpec
+from orca.model.spec.service import MountKind, MountSpec, RouteSpec, ScheduleSpec, WasmModule
 from orca.specs.project_validation import check_services
 from orca.specs.text_loader import load_text
 from tests.support.consensus.scheduler.failover_world import app

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from consensus.state.commands import RestartService
 from consensus.state.commands.services_and_plans import RemoveServices, RollbackProject
 from consensus.state.snapshot import encode_snapshot
-from node.app_data.endpoints.switchover import switchover_plan
+from node.app_data.endpoints.failover import switchover_plan
 from node.cluster.secrets.spec_credentials import SpecCredentials
 from node.services.cron.views import schedule_views
 from node.services.previews.cloning import ProjectCloner
@@ -18,16 +18,16 @@ from node.services.projects.views import project_reply
 from node.services.removal_plan import removal_plan
 from node.services.views import service_view
 from orca.errors import ConflictError, NotFoundError
-from orca.model.allocation import Phase
-from orca.model.conditions import service_condition, with_conditions
-from orca.model.connectivity import is_isolated, network_id
-from orca.model.core_api_view import RolloutState, ServicesReply
-from orca.model.job_derivation import one_off_of
+from orca.model.deploys.removal import RemovalRequest
 from orca.model.postgres import SwitchoverRequest
-from orca.model.project_view import PreviewRequest
-from orca.model.removal import RemovalRequest
-from orca.model.spec import OverlapPolicy
-from orca.model.storage import volumes_of
+from orca.model.projects.views import PreviewRequest
+from orca.model.replicas.allocation import Phase
+from orca.model.services.conditions import service_condition, with_conditions
+from orca.model.services.views import RolloutState, ServicesReply
+from orca.model.spec.connectivity import is_isolated, network_id
+from orca.model.spec.job_derivation import one_off_of
+from orca.model.spec.service import OverlapPolicy
+from orca.model.volumes.storage import volumes_of
 from orca.specs.text_loader import load_text
 from tests.support.consensus.scheduler.failover_world import app
 from tests.unit.node.services.cron.test_run_overlap import Jobs

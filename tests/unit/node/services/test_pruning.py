@@ -5,9 +5,9 @@ import pytest
 from node.services.deploy_warnings import leftover_warnings
 from node.services.request_to_command import check_specs
 from orca.errors import InvalidSpecError
-from orca.model.core_api_view import DeployRequest
-from orca.model.rollout_settings import JobSpec, UpdateOrder
-from orca.model.spec import DependencySpec, PortSpec, RouteSpec
+from orca.model.deploys.requests import DeployRequest
+from orca.model.spec.rollout import JobSpec, UpdateOrder
+from orca.model.spec.service import DependencySpec, PortSpec, RouteSpec
 from tests.support.consensus.desired_state import make_spec
 from tests.support.node.latest_schema import Upgraded
 

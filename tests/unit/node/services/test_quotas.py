@@ -5,10 +5,10 @@ import pytest
 from node.services.deploys.review import review_data
 from node.services.request_to_command import quota_refused
 from orca.errors import NotFoundError, QuotaExceededError
-from orca.model.core_api_view import DeployRequest
+from orca.model.access.roles_and_ca_states import Author
+from orca.model.deploys.requests import DeployRequest
 from orca.model.ids import ProjectName
-from orca.model.quota_view import QuotaRequest
-from orca.model.roles_and_ca_states import Author
+from orca.model.projects.quotas import QuotaRequest
 from tests.support.consensus.desired_state import make_spec
 from tests.support.node.scheduling import Admitted
 

@@ -3,14 +3,15 @@
 import pytest
 
 from consensus.state.cluster import Outcome
-from node.core.proposer import raise_if_rejected
-from node.core.service_lookup import require_service
+from node.core.services.lookup import require_service
+from node.core.state.proposer import raise_if_rejected
 from node.services import request_to_command
 from orca.errors import ConflictError, InvalidRequestError, InvalidSpecError, NotFoundError, OrcaError
-from orca.model.core_api_view import ChangeAction, DeployRequest, RollbackRequest, RolloutState
+from orca.model.access.roles_and_ca_states import Author
+from orca.model.deploys.requests import ChangeAction, DeployRequest, RollbackRequest
 from orca.model.ids import BlobDigest, ProjectName, RequestId, ServiceId, SpecRevision, StateRevision
-from orca.model.roles_and_ca_states import Author
-from orca.model.spec import FileSpec, RouteSpec, ServiceSpec, WasmModule, blobs_of
+from orca.model.services.views import RolloutState
+from orca.model.spec.service import FileSpec, RouteSpec, ServiceSpec, WasmModule, blobs_of
 from orca.model.units import WallMs
 from tests.support.consensus.desired_state import Cluster, make_spec
 from tests.support.consensus.scheduler.fake_world import World, make_node

@@ -8,10 +8,10 @@ from msgspec.structs import replace
 from consensus.state.commands import RollbackService
 from consensus.state.commands.base import SCHEMA
 from consensus.state.commands.services_and_plans import RollbackProject
-from consensus.state.handlers.restore_goals import revisions_for_goals
+from consensus.state.handlers.deploys.rollbacks import roll_back_service
+from consensus.state.handlers.restores.goals import revisions_for_goals
 from consensus.state.handlers.results_and_validation import CommandRejected
-from consensus.state.handlers.rollbacks import roll_back_service
-from consensus.state.restore_records import ServiceGoal
+from consensus.state.records.restores import ServiceGoal
 from node.network.firewall.port_decisions import served_ports
 from node.services.spec_adaptation import (
     adaptation_notes,
@@ -19,11 +19,11 @@ from node.services.spec_adaptation import (
     with_relayed_ports,
     with_stored_marks,
 )
-from orca.model.image_pin import ImagePin, with_pin
-from orca.model.node import HeldPort
-from orca.model.published_ports import public_relays_of
-from orca.model.redis_server import replies_from_memory
-from orca.model.spec import ImageOrigin
+from orca.model.apps.redis_server import replies_from_memory
+from orca.model.images.pins import ImagePin, with_pin
+from orca.model.ingress.published_ports import public_relays_of
+from orca.model.nodes.facts import HeldPort
+from orca.model.spec.service import ImageOrigin
 from orca.model.updates.setting import UpdateSetting
 from orca.specs.reader_types import FileAccess
 from orca.specs.service_validation import find_limit_faults

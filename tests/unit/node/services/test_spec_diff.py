@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from node.services.spec_diff import field_changes
 from orca.model.ids import BlobDigest
-from orca.model.spec import (
+from orca.model.spec.service import (
     ContainerImage,
     FileSpec,
     HttpCheck,

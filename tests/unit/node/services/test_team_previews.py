@@ -12,9 +12,9 @@ from consensus.state.commands.previews import PreviewEntry
 from consensus.state.commands.restores import RestoreProject
 from consensus.state.commands.services_and_plans import RemoveServices
 from consensus.state.commands.sso import PutSsoRule
-from consensus.state.preview_records import PreviewRecord
-from consensus.state.preview_specs import confined
-from consensus.state.schema_gates import SchemaGate
+from consensus.state.queries.previews.specs import confined
+from consensus.state.records.previews import PreviewRecord
+from consensus.state.schema_changes import SchemaGate
 from node.api.authentication import Authenticator
 from node.api.caller import caller_of
 from node.api.forwarded_identity import decode_identity, encode_identity, verify_identity
@@ -22,9 +22,9 @@ from node.api.local_access.policy import LoopbackTrust
 from node.api.permissions import VIEWER, Permission, Scope, authorize, narrowed_caller
 from node.api.query_param_types import ProjectQuery
 from orca.errors import ForbiddenError
-from orca.model.roles_and_ca_states import ApiRole, TokenGrant
-from orca.model.spec import RouteSpec
-from orca.model.sso import SsoRule
+from orca.model.access.roles_and_ca_states import ApiRole, TokenGrant
+from orca.model.access.sso import SsoRule
+from orca.model.spec.service import RouteSpec
 from tests.support.consensus.scheduler.failover_world import app
 from tests.support.node.restores import RestoreWorld
 

@@ -8,10 +8,10 @@ from msgspec.structs import replace
 
 from consensus.state.commands import CordonNode
 from node.services.node_loss import report
-from orca.model.failover import FailoverSpec
+from orca.model.failover.protection import GapKind
+from orca.model.failover.settings import FailoverSpec
 from orca.model.postgres import Priority
-from orca.model.protection import GapKind
-from orca.model.spec import PlacementSpec, Resources, ServiceMode
+from orca.model.spec.service import PlacementSpec, Resources, ServiceMode
 from tests.support.consensus.scheduler.failover_world import app
 from tests.support.consensus.scheduler.layouts import cluster, deploy, doctor, service, status, staying_down
 

@@ -3,11 +3,11 @@
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import AcquireLease, AdmitNode
 from node.services.views import allocation_view, node_views, revision_views, service_view
-from orca.model.allocation import Phase
-from orca.model.core_api_view import NodeView, RolloutState, ServiceView
 from orca.model.ids import BlobDigest, singleton_lease
-from orca.model.lock_and_lease_view import LeaseView
-from orca.model.spec import RestartPolicy, RestartSpec, ServiceMode, ServiceSpec, SingletonSpec, WasmModule
+from orca.model.replicas.allocation import Phase
+from orca.model.services.locks_and_leases import LeaseView
+from orca.model.services.views import NodeView, RolloutState, ServiceView
+from orca.model.spec.service import RestartPolicy, RestartSpec, ServiceMode, ServiceSpec, SingletonSpec, WasmModule
 from orca.model.units import WallMs
 from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.scheduler.fake_world import World, make_node

@@ -6,9 +6,9 @@ from msgspec.structs import replace
 from consensus.state.commands.base import SCHEMA
 from node.services.spec_adaptation import with_relayed_ports
 from node.services.updates.ways_in import gate_obstacles
-from orca.model.connectivity import with_network
-from orca.model.network_options import NetworkDefinition
-from orca.model.spec import RouteSpec
+from orca.model.spec.connectivity import with_network
+from orca.model.spec.network_options import NetworkDefinition
+from orca.model.spec.service import RouteSpec
 from orca.model.updates.setting import UpdateSetting
 from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.scheduler.failover_world import FailoverWorld

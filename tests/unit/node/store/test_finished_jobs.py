@@ -6,8 +6,8 @@ from node.store.finished_jobs import FinishedJobs
 from node.store.lmdb_environment import Environment
 from node.store.transaction import Database
 from orca.errors import StoreCorruptError
-from orca.model.allocation import AllocationStatus, Phase
 from orca.model.ids import AllocationId, NodeId, ServiceId, SpecRevision
+from orca.model.replicas.allocation import AllocationStatus, Phase
 
 
 def ended(name: str, reason: str = "") -> AllocationStatus:

@@ -7,8 +7,8 @@ from node.cluster.pki.local_key_store import KeyStore
 from node.cluster.pki.local_node_removal import Removal
 from node.workloads.decommission import owned_volumes
 from orca.errors import RemovedError
-from orca.model.roles_and_ca_states import NodeRole
-from orca.model.spec import ServiceMode
+from orca.model.access.roles_and_ca_states import NodeRole
+from orca.model.spec.service import ServiceMode
 from tests.support.consensus.desired_state import make_spec
 from tests.support.node.store_fixtures import directory, environment  # noqa: F401
 from tests.unit.node.app_data.volumes.cluster import KINDS, Cluster, bind, stateful

@@ -11,8 +11,8 @@ from node.runtime.interface import LogLine, LogStream
 from node.workloads.local_logs_exec import LocalAllocations
 from node.workloads.reconciler.events_and_effects import Action, ActionEnded
 from node.workloads.replica_selector import ReplicaSelector
-from orca.model.allocation import Phase
-from orca.model.spec import RestartPolicy
+from orca.model.replicas.allocation import Phase
+from orca.model.spec.service import RestartPolicy
 from tests.unit.node.workloads.reconciler.model_world import KIND, NODE, World, make_assignment
 
 

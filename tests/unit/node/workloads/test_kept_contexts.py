@@ -22,7 +22,7 @@ from orca.commands.build_requests import request_of
 from orca.commands.build_upload import archive_chunks, missing_entries
 from orca.errors import ConflictError, InvalidRequestError, NotFoundError
 from orca.image_build_fingerprint import read_context
-from orca.model.build import BuildSpec, ContextListing
+from orca.model.images.build import BuildSpec, ContextListing
 
 
 @pytest.fixture

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from node.runtime.interface import LogStream
 from node.workloads.operator_writes import PATIENCE_S, OperatorWrites, confirmed_session
 from orca.errors import NotAvailableError
-from orca.model.allocation import DesiredStatus
+from orca.model.replicas.allocation import DesiredStatus
 from tests.support.consensus.scheduler.failover_world import FailoverWorld, app
 
 OUTPUT = (LogStream.STDOUT, b"INSERT 0 1\n")

@@ -2,8 +2,8 @@
 
 from consensus.state.commands import CommitPlan
 from node.workloads.reconciler_adapter import AssignmentTracker
-from orca.model.allocation import Allocation
 from orca.model.ids import AllocationId, NodeId, ServiceId, SpecRevision, StateRevision
+from orca.model.replicas.allocation import Allocation
 from orca.model.units import WallMs
 from tests.support.consensus.desired_state import Cluster, make_spec, template
 

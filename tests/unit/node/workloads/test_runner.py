@@ -17,10 +17,10 @@ from node.alerts.event_retention import RetainedEvents
 from node.app_data.backups.restore_locks import RestoreLocks
 from node.cluster.pki.setup import StartupTrust
 from node.cluster.setup import ClusterServices
-from node.core.callback_hooks import Hook
-from node.core.clock_and_ids import SystemClock, SystemIds
-from node.core.node_clock import NodeClock
-from node.core.observed_state_watch import WatchedObservedTable
+from node.core.clock.node_clock import NodeClock
+from node.core.clock.real_clock import SystemClock, SystemIds
+from node.core.state.observed_state_watch import WatchedObservedTable
+from node.core.tasks.callback_hooks import Hook
 from node.feature import NodeContext
 from node.store.data_directory import DataDirectory
 from node.store.event_log import EventLog
@@ -41,10 +41,10 @@ from node.workloads.runner import ReplicaRunner
 from node.workloads.start_preparation import WorkloadBuilder
 from orca.config import NodeConfig
 from orca.errors import StoreFullError
-from orca.model.allocation import AllocationStatus, Phase
-from orca.model.event import EventKind
+from orca.model.events import EventKind
 from orca.model.ids import AllocationId, LogIndex, NodeId, ServiceId, SpecRevision
-from orca.model.spec import MountSpec, RuntimeKind
+from orca.model.replicas.allocation import AllocationStatus, Phase
+from orca.model.spec.service import MountSpec, RuntimeKind
 from orca.model.units import WallMs
 from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.scheduler.fake_world import make_node

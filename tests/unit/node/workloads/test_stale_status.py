@@ -4,7 +4,7 @@ import msgspec
 
 from node.workloads.stale_status import NodeLiveness, known_nodes, mark_services, without_ages
 from orca.model.ids import NodeId
-from orca.model.member_view import MemberState, MemberView
+from orca.model.nodes.members import MemberState, MemberView
 from tests.support.orca.commands import views
 from tests.support.orca.commands.views import allocation_view, service
 

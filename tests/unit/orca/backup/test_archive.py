@@ -11,9 +11,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from orca.backup import Backup, make_recovery_key, read_backup, recipient_of, write_backup
+from orca.backups import Backup, make_recovery_key, read_backup, recipient_of, write_backup
 from orca.errors import ForbiddenError, InvalidRequestError, OrcaError
-from orca.model.backup import BACKUP_FORMAT, BackupContents
+from orca.model.backups.views import BACKUP_FORMAT, BackupContents
 from orca.model.ids import BlobDigest, ClusterId, LogIndex
 from orca.model.units import WallMs
 from tests.support.example_counts import examples

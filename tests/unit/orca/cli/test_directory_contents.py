@@ -14,7 +14,7 @@ from orca.cli.services.deploy_input import load_for_cluster
 from orca.cli.services.service_files import FileOptions
 from orca.commands import local_files
 from orca.commands.project_directories import Upload
-from orca.model.harm import HarmKind
+from orca.model.deploys.harm import HarmKind
 from orca.model.sources.directories import DirectoriesReply, ProjectDirectory
 from orca.model.sources.sent_files import Manifest, decode_manifest, files_labels
 from orca.model.sources.variables import ProjectVariables, VariablesReply

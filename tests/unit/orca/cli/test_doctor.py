@@ -8,9 +8,9 @@ from node.monitoring.doctor.checks import fault_tolerance, find_problems
 from orca.cli.monitoring.doctor import show
 from orca.cli.output.console import Console
 from orca.cli.output.text_layout import width_of
-from orca.model.core_api_view import Observation
-from orca.model.doctor import DoctorReply, LinkKind, NodeExamination
 from orca.model.ids import StateRevision
+from orca.model.monitoring.doctor import DoctorReply, LinkKind, NodeExamination
+from orca.model.observation import Observation
 from orca.model.units import WallMs
 from tests.unit.node.monitoring.doctor.test_checks import IDS, cluster, link, report, without
 

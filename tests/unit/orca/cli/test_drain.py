@@ -7,7 +7,7 @@ import pytest
 
 from orca.cli.cluster.placement_commands import _warn_of_unreplicated_data
 from orca.errors import NotFoundError
-from orca.model.core_api_view import ServiceView
+from orca.model.services.views import ServiceView
 from tests.unit.orca.cli.test_rolling_reboot import database
 
 

@@ -19,10 +19,11 @@ from orca.commands.plan import with_sizes
 from orca.commands.progress import SpecWarning
 from orca.commands.protection_waiter import wait_for_protection
 from orca.commands.ps import replicas_of
-from orca.model.failover import FailoverSpec, HoldDelay
-from orca.model.failover_view import FailoverState, OutputWaitView
-from orca.model.plan_view import FailoverPlan, PlanReply, PoolRoom
-from orca.model.volume_view import VolumesReply
+from orca.model.deploys.plans import FailoverPlan, PlanReply, PoolRoom
+from orca.model.failover.reports import HoldDelay
+from orca.model.failover.settings import FailoverSpec
+from orca.model.failover.views import FailoverState, OutputWaitView
+from orca.model.volumes.views import VolumesReply
 from tests.support.consensus.scheduler.failover_world import ALONE, FailoverWorld, PlanningClient, app
 from tests.support.orca.commands.views import status
 from tests.unit.orca.cli.test_response_tables import lines_of, plain

@@ -16,9 +16,9 @@ from orca.cli.servers.reboot_plan import (
 )
 from orca.cli.servers.remote.daemon import NodeState
 from orca.errors import ConflictError, NotAvailableError
-from orca.model.core_api_view import NodeView
-from orca.model.node_loss_view import NodeLoss
+from orca.model.nodes.loss import NodeLoss
 from orca.model.postgres import PostgresView
+from orca.model.services.views import NodeView
 
 MEMBER = NodeState(is_running=True, cluster="c-1", version="0.6.0", unit="orca.service")
 

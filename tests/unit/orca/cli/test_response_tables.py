@@ -15,12 +15,14 @@ from orca.commands.ps import ReplicaList, replicas_of
 from orca.commands.rollout_tracker import Goal, GoalKind, Rollout
 from orca.commands.rollout_waiter import WaitOutcome
 from orca.errors import InvalidSpecError, Problem
-from orca.model.allocation import Phase, PrepareProgress
-from orca.model.core_api_view import ChangeAction, FieldChange, RolloutState, ServiceChange, StatsReply, StatsView
+from orca.model.deploys.plans import PlacementPreview, PlanReply, ServicePlan
+from orca.model.deploys.requests import ChangeAction, FieldChange, ServiceChange
 from orca.model.ids import AllocationId, LeaseEpoch, ProjectName, ServiceId, SpecRevision
-from orca.model.lock_and_lease_view import LeaseView, LockView
-from orca.model.plan_view import PlacementPreview, PlanReply, ServicePlan
+from orca.model.monitoring.views import StatsReply, StatsView
 from orca.model.postgres import PostgresMemberView, PostgresRole, PostgresView
+from orca.model.replicas.allocation import Phase, PrepareProgress
+from orca.model.services.locks_and_leases import LeaseView, LockView
+from orca.model.services.views import RolloutState
 from orca.model.units import WallMs
 from tests.support.orca.commands.views import (
     NODE,

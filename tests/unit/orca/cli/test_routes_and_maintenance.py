@@ -5,7 +5,7 @@ import io
 from orca.cli.ingress import routes_and_maintenance
 from orca.cli.output.console import Console
 from orca.model.ids import AllocationId, ServiceId, SpecRevision
-from orca.model.route_view import RouteCopyView, RoutesReply, RouteView
+from orca.model.ingress.routes import RouteCopyView, RoutesReply, RouteView
 from tests.support.orca.commands.views import NODE, OBSERVATION
 from tests.unit.orca.cli.test_response_tables import lines_of, plain
 

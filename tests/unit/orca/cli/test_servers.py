@@ -27,7 +27,7 @@ from orca.cli.servers.upgrade_plan import check_hosts, check_members, check_revi
 from orca.cli.systemd.unit_file import SYSTEM_UNIT_DROP_IN
 from orca.client.ssh import parse_destination
 from orca.errors import ConflictError, InvalidConfigError, InvalidRequestError, NotAvailableError
-from orca.model.quorum_view import QuorumReply
+from orca.model.nodes.quorum import QuorumReply
 
 SURVEYS = {name: Survey(hostname=name) for name in "abc"}
 FRESH = NodeState()

@@ -5,7 +5,7 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from orca.cli.data.switchover import _switch_database
+from orca.cli.data.failover import _switch_database
 from orca.errors import NotAvailableError
 from orca.model.postgres import PostgresView, SwitchoverReply, SwitchoverRequest
 

@@ -5,10 +5,10 @@ from datetime import datetime
 
 import pytest
 
-from orca.backup_times import format_time
 from orca.cli.arguments.time_option import BackupSelector, TimeOrBackup
 from orca.cli.arguments.time_parser import parse_time_ms
 from orca.cli.parser_and_dispatch import make_group, run_program, run_without_loop
+from orca.messages.times import format_time
 
 NOW = datetime.fromisoformat("2026-01-31T15:00").timestamp()
 

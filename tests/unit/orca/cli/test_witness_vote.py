@@ -6,8 +6,8 @@ import pytest
 
 from orca.cli.servers import witness_vote
 from orca.errors import NotAvailableError
-from orca.model.core_api_view import Observation
-from orca.model.quorum_view import QuorumMember, QuorumReply, QuorumRole
+from orca.model.nodes.quorum import QuorumMember, QuorumReply, QuorumRole
+from orca.model.observation import Observation
 
 
 def quorum(roles, wanted=3):

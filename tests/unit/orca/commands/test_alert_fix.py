@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from orca.commands.alert_fix import wait_until_fixed
-from orca.model.allocation import Phase
+from orca.model.replicas.allocation import Phase
 from tests.support.orca.commands.views import allocation_view, service
 from tests.unit.node.alerts.diagnosis.impact.test_assessment import alert
 

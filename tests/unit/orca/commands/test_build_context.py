@@ -12,8 +12,8 @@ from orca.commands.build_context import context_entries
 from orca.commands.build_upload import archive_chunks
 from orca.commands.dockerignore import IgnoreRules
 from orca.errors import InvalidRequestError
-from orca.model.build import BuildSpec
-from orca.model.core_api_view import ImageBuild
+from orca.model.images.build import BuildSpec
+from orca.model.images.build_request import ImageBuild
 from tests.support.docker_compose import write_files
 
 

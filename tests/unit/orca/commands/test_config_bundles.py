@@ -8,8 +8,8 @@ from node.app_data.volumes.config_bundles import unpack_bundle
 from node.services.settings_files import choose_mounts
 from orca.cli.services.service_files import FileOptions, load_files
 from orca.errors import InvalidRequestError
-from orca.model.config_bundle import BUNDLE_BYTES_MAX, BundleEntry, EntryKind, decode_bundle, encode_bundle
-from orca.model.core_api_view import DeployRequest
+from orca.model.deploys.requests import DeployRequest
+from orca.model.spec.config_bundle import BUNDLE_BYTES_MAX, BundleEntry, EntryKind, decode_bundle, encode_bundle
 from orca.specs.file_loader import load_path
 from tests.support.node.latest_schema import Upgraded
 

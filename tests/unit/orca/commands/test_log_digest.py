@@ -7,9 +7,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from orca.commands.log_digest import KINDS_MAX, SHOWN_MAX, severity_of, shape_of, summarize
-from orca.model.core_api_view import LogRecord
-from orca.model.event import Severity
+from orca.model.events import Severity
 from orca.model.ids import AllocationId, ServiceId
+from orca.model.monitoring.views import LogRecord
 from orca.model.units import WallMs
 
 

@@ -11,7 +11,7 @@ from orca.commands.name_resolution import (
     resolve_target,
 )
 from orca.errors import AmbiguousNameError, InvalidRequestError, NotFoundError
-from orca.model.allocation import DesiredStatus, Phase
+from orca.model.replicas.allocation import DesiredStatus, Phase
 from tests.support.orca.commands.views import allocation_view, service
 
 WEB = service(

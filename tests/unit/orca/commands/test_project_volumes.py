@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from orca.commands.project_volumes import delete_volumes
 from orca.errors import ConflictError
-from orca.model.volume_view import LeftoverView, StandbyView, VolumeView
+from orca.model.volumes.views import LeftoverView, StandbyView, VolumeView
 
 
 def volume(name, project="shop", **fields):

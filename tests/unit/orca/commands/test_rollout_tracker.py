@@ -4,9 +4,10 @@ import pytest
 from msgspec.structs import replace
 
 from orca.commands.rollout_tracker import RECOVERY_S, Goal, GoalKind, Rollout, ServiceFailure, Verdict, goals_of
-from orca.model.allocation import DesiredStatus, Phase
-from orca.model.core_api_view import ChangeAction, RolloutState, ServiceChange
+from orca.model.deploys.requests import ChangeAction, ServiceChange
 from orca.model.ids import ServiceId, SpecRevision
+from orca.model.replicas.allocation import DesiredStatus, Phase
+from orca.model.services.views import RolloutState
 from tests.support.orca.commands.views import allocation_view, service
 
 WEB = ServiceId("default/web")

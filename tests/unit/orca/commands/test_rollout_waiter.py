@@ -10,9 +10,9 @@ import trio
 from orca.client import NodeClient
 from orca.commands.rollout_tracker import Goal, GoalKind
 from orca.commands.rollout_waiter import PROPAGATION_S, wait_for
-from orca.model.allocation import Phase
-from orca.model.core_api_view import ReadyReply, RolloutState, StatusReply
 from orca.model.ids import ServiceId, SpecRevision
+from orca.model.replicas.allocation import Phase
+from orca.model.services.views import ReadyReply, RolloutState, StatusReply
 from tests.support.orca.commands.views import allocation_view, service, status
 
 

@@ -5,12 +5,12 @@ import pytest
 
 from orca.commands.run_one_off import RunOptions, run_of, runs_to_prune
 from orca.errors import InvalidRequestError
-from orca.model.allocation import Phase
-from orca.model.core_api_view import RolloutState, ServiceView
 from orca.model.ids import BlobDigest, ProjectName, ServiceId, ServiceName
-from orca.model.job_derivation import ONE_OFF
-from orca.model.run_names import ONE_OFF_RUNS_KEPT
-from orca.model.spec import (
+from orca.model.replicas.allocation import Phase
+from orca.model.services.run_names import ONE_OFF_RUNS_KEPT
+from orca.model.services.views import RolloutState, ServiceView
+from orca.model.spec.job_derivation import ONE_OFF
+from orca.model.spec.service import (
     ContainerImage,
     MountSpec,
     PlacementSpec,

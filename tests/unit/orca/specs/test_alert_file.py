@@ -3,8 +3,8 @@
 import pytest
 
 from orca.errors import InvalidSpecError
-from orca.model.custom_alert_rule import METRICS
-from orca.model.event import Severity
+from orca.model.alerts.custom_rules import METRICS
+from orca.model.events import Severity
 from orca.model.ids import ProjectName, ServiceId
 from orca.specs.alert_file import load_alert_rules
 

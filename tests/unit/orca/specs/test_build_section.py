@@ -4,8 +4,8 @@ import pytest
 
 from orca.commands.build_requests import in_build_order
 from orca.errors import InvalidRequestError, InvalidSpecError
-from orca.model.build import BuildOptions
-from orca.model.spec import Ulimit
+from orca.model.images.build import BuildOptions
+from orca.model.spec.service import Ulimit
 from orca.specs.text_loader import load_text
 
 FILES = {"key.txt": b"from a file", "id": b"private", "large": bytes(600_000)}

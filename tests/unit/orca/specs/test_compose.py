@@ -7,9 +7,9 @@ from collections.abc import Mapping
 import pytest
 
 from orca.errors import InvalidSpecError, Problem
-from orca.model.gpu import GpuRequest
-from orca.model.rollout_settings import UpdateOrder
-from orca.model.spec import (
+from orca.model.spec.gpu import GpuRequest
+from orca.model.spec.rollout import UpdateOrder
+from orca.model.spec.service import (
     ContainerImage,
     DependencyCondition,
     DependencySpec,

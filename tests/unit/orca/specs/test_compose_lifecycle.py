@@ -3,10 +3,10 @@
 import pytest
 
 from orca.errors import InvalidSpecError
-from orca.model.healthcheck import Healthcheck
 from orca.model.ids import ServiceName
-from orca.model.job_derivation import job_of
-from orca.model.spec import RestartPolicy, RestartSpec, template_hash, without_lifecycle_options
+from orca.model.spec.healthcheck import Healthcheck
+from orca.model.spec.job_derivation import job_of
+from orca.model.spec.service import RestartPolicy, RestartSpec, template_hash, without_lifecycle_options
 from orca.specs.service_validation import find_limit_faults
 from orca.specs.text_loader import load_text
 

@@ -6,10 +6,10 @@ import pytest
 from node.services.host_access_policy import _host_privileges
 from node.services.spec_diff import field_changes
 from orca.errors import InvalidSpecError
-from orca.model.connectivity import network_of, options_of, with_network, with_options
-from orca.model.container_options import ContainerOptions
-from orca.model.job_derivation import job_of
-from orca.model.spec import ServiceSpec
+from orca.model.spec.connectivity import network_of, options_of, with_network, with_options
+from orca.model.spec.container_options import ContainerOptions
+from orca.model.spec.job_derivation import job_of
+from orca.model.spec.service import ServiceSpec
 from orca.specs.container_options import OPTIONS
 from orca.specs.project_validation import check_services
 from orca.specs.text_loader import load_text

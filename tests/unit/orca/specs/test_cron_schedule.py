@@ -7,7 +7,7 @@ import pytest
 
 from orca.errors import InvalidSpecError
 from orca.model.ids import ServiceName
-from orca.model.spec import MissedRun, OverlapPolicy, ScheduleSpec
+from orca.model.spec.service import MissedRun, OverlapPolicy, ScheduleSpec
 from orca.specs.cron_schedule import instant_of, latest_until, next_after, parse_cron, run_name
 from orca.specs.text_loader import load_text
 

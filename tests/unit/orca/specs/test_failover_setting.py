@@ -6,9 +6,9 @@ from msgspec.structs import replace
 
 from node.services.spec_diff import field_changes
 from orca.errors import InvalidSpecError
-from orca.model.failover import HELD_METHODS, FailoverSpec, HistorySpec
+from orca.model.failover.settings import HELD_METHODS, FailoverSpec, HistorySpec
 from orca.model.postgres import Priority
-from orca.model.route_rules import RouteRules
+from orca.model.spec.route_rules import RouteRules
 from orca.specs.file_loader import load_path
 from orca.specs.project_validation import check_services
 from orca.specs.service_file_export import export_specs, inexact_fields

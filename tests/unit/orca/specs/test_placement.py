@@ -3,7 +3,7 @@
 import pytest
 
 from orca.errors import InvalidSpecError
-from orca.model.spec import (
+from orca.model.spec.service import (
     DisconnectSpec,
     PlacementSpec,
     PlacementStrategy,

@@ -3,7 +3,7 @@
 import pytest
 
 from orca.model.postgres import PostgresSpec, Priority
-from orca.model.spec import template_of
+from orca.model.spec.service import template_of
 from orca.specs.reader_types import FileAccess
 from orca.specs.service_file_export import inexact_fields
 from orca.specs.service_validation import find_limit_faults

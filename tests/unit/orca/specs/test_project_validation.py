@@ -4,7 +4,7 @@ import pytest
 
 from orca.errors import Problem
 from orca.model.ids import BlobDigest, ProjectName, ServiceName
-from orca.model.spec import (
+from orca.model.spec.service import (
     ContainerImage,
     DependencySpec,
     ExecCheck,

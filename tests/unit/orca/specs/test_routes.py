@@ -5,8 +5,8 @@ import re
 import pytest
 
 from orca.errors import InvalidSpecError, Problem
-from orca.model.route_rules import AskSpec, RateSpec, RedirectSpec, RouteRules
-from orca.model.spec import RouteSpec, ServiceSpec
+from orca.model.spec.route_rules import AskSpec, RateSpec, RedirectSpec, RouteRules
+from orca.model.spec.service import RouteSpec, ServiceSpec
 from orca.model.units import Bytes
 from orca.specs.text_loader import LoadedFile, load_text
 from tests.support.paths import ROOT

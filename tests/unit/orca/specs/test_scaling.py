@@ -3,7 +3,7 @@
 import pytest
 
 from orca.errors import InvalidSpecError
-from orca.model.scaling import ScaleSpec
+from orca.model.spec.scaling import ScaleSpec
 from tests.unit.orca.specs.test_placement import HEAD, load_one
 
 SCALE = 'scale = { min = 2, max = 5, cpu = "70%" }\n'

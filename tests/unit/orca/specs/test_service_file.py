@@ -4,9 +4,9 @@ import msgspec
 import pytest
 
 from orca.errors import InvalidSpecError, Problem
-from orca.model.ingress import CopyProtocol, HttpsMode, RelayedPort, TlsSpec
-from orca.model.rollout_settings import UpdateOrder
-from orca.model.spec import (
+from orca.model.spec.ingress import CopyProtocol, HttpsMode, RelayedPort, TlsSpec
+from orca.model.spec.rollout import UpdateOrder
+from orca.model.spec.service import (
     ContainerImage,
     DependencyCondition,
     ExecCheck,

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from orca.cli.services.service_files import FileOptions, load_files
 from orca.errors import InvalidSpecError
-from orca.model.spec import ContainerImage, ServiceSpec
+from orca.model.spec.service import ContainerImage, ServiceSpec
 from orca.specs.service_file_export import export_specs, inexact_fields
 from orca.specs.stored_content import blob_path
 from tests.support.paths import ROOT

@@ -5,7 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from orca.errors import InvalidRequestError
-from orca.model.spec import ContainerImage, ExecCheck, ServiceSpec, TcpCheck
+from orca.model.spec.service import ContainerImage, ExecCheck, ServiceSpec, TcpCheck
 from orca.model.units import parse_bytes
 from orca.specs.image_catalog import CATALOG, NAMES
 from orca.specs.project_validation import check_services

@@ -3,8 +3,8 @@
 import pytest
 
 from orca.errors import InvalidSpecError
-from orca.model.rollout_settings import UpdateOrder
-from orca.model.spec import FileSpec, SingletonSpec
+from orca.model.spec.rollout import UpdateOrder
+from orca.model.spec.service import FileSpec, SingletonSpec
 from tests.unit.orca.specs.test_placement import HEAD, load_one
 
 

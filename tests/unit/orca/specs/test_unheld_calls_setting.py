@@ -7,9 +7,9 @@ from consensus.state.commands import PutServices, SpecEntry
 from consensus.state.commands.updates import BeginUpdate
 from consensus.state.schema import schema_of
 from orca.errors import InvalidSpecError
-from orca.model.ingress import IngressSpec
-from orca.model.job_derivation import job_of
-from orca.model.spec import template_hash
+from orca.model.spec.ingress import IngressSpec
+from orca.model.spec.job_derivation import job_of
+from orca.model.spec.service import template_hash
 from orca.specs.project_validation import check_services
 from orca.specs.service_file_export import export_specs, inexact_fields
 from orca.specs.text_loader import load_text

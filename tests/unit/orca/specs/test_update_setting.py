@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from orca.errors import InvalidSpecError
-from orca.model.job_derivation import job_of
+from orca.model.spec.job_derivation import job_of
 from orca.model.updates.setting import UpdateMode, UpdateSetting
 from orca.specs.text_loader import load_text
 from orca.specs.update_setting import find_update_faults

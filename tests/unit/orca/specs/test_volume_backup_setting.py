@@ -3,8 +3,8 @@
 import pytest
 
 from orca.errors import InvalidSpecError
-from orca.model.spec import template_of
-from orca.model.volume_backup_setting import SavingSpec
+from orca.model.spec.service import template_of
+from orca.model.spec.volume_backup import SavingSpec
 from tests.unit.orca.specs.test_placement import HEAD, load_one
 
 VOLUME = 'volumes = ["data:/data"]\n'

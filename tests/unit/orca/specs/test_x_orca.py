@@ -3,9 +3,9 @@
 import pytest
 
 from orca.errors import InvalidSpecError
-from orca.model.job_derivation import job_of
-from orca.model.rollout_settings import UpdateOrder
-from orca.model.spec import RestartPolicy, RestartSpec
+from orca.model.spec.job_derivation import job_of
+from orca.model.spec.rollout import UpdateOrder
+from orca.model.spec.service import RestartPolicy, RestartSpec
 from orca.specs.file_loader import load_path
 from orca.specs.service_file_export import inexact_fields
 from orca.specs.text_loader import load_text

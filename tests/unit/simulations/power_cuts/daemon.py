@@ -8,11 +8,11 @@ import trio
 from consensus.scheduler.context import build_context
 from consensus.state.commands import PutServices, SpecEntry
 from consensus.state.commands.volume_transfers import ReportCleanup
-from consensus.state.update_queries import is_shut
+from consensus.state.queries.updates.status import is_shut
 from node.app_data.restores.sources import SourceFinder
 from node.cluster.secrets.spec_credentials import SpecCredentials
-from node.core.proposer import Proposer
-from node.core.wakeup import Wakeup
+from node.core.state.proposer import Proposer
+from node.core.tasks.wakeup import Wakeup
 from node.ingress.setup import SHUT_S
 from node.services.previews.controller import PreviewController
 from node.services.previews.data import with_data

@@ -13,10 +13,10 @@ from node.app_data.pool_members.member import CHANGE_TIMEOUT_S, Member
 from node.app_data.replication.patience import RecentDelays
 from node.app_data.replication.rounds import Rounds
 from node.app_data.replication.sender import Sender
-from node.core.wakeup import Wakeup
+from node.core.tasks.wakeup import Wakeup
 from orca.errors import ConflictError
-from orca.model.failover import WriteHold
-from orca.model.restore import RestorePhase
+from orca.model.failover.settings import WriteHold
+from orca.model.restores.views import RestorePhase
 
 DISK_S = 0.4
 """How long each step of a replacement takes. That is longer than a tick, so the power can fail between any two."""

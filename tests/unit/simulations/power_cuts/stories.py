@@ -13,9 +13,9 @@ from consensus.state.commands import PutServices
 from node.services.updates.beginning import begin_command
 from node.services.updates.obstacles import disturbance
 from node.services.updates.policy import patience_s
-from orca.model.failover import FailoverSpec
-from orca.model.restore import RestorePhase, RestoreRequest
-from orca.model.roles_and_ca_states import Author
+from orca.model.access.roles_and_ca_states import Author
+from orca.model.failover.settings import FailoverSpec
+from orca.model.restores.views import RestorePhase, RestoreRequest
 from orca.model.updates.progress import RehearsalRequest, UpdatePhase
 from simulations.failover.cluster import TICK_S, Cluster
 from simulations.failover.machine import PROJECT

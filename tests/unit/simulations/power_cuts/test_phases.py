@@ -11,7 +11,7 @@ from node.app_data.history.keeper import HistoryKeeper
 from node.app_data.pool_members.member import Member
 from node.services.previews.controller import PreviewController
 from node.services.updates import comparison
-from orca.model.restore import RestorePhase
+from orca.model.restores.views import RestorePhase
 from orca.model.updates.progress import UpdatePhase
 from tests.unit.simulations.power_cuts.stories import Cut, Restore, Update, Victim, ViolationError
 

@@ -1,6 +1,6 @@
 """The incidents of the development set. The slowest come first, so that a run ends sooner."""
 
-from orca.model.alert import CauseKind
+from orca.model.alerts.views import CauseKind
 from simulations.bench.system.incidents.definition import Deploy, Exec, Incident, Remove, Stop
 from simulations.bench.system.incidents.development import apps
 from simulations.bench.system.incidents.services import (

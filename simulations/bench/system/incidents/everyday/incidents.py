@@ -1,6 +1,6 @@
 """Eight everyday incidents. `tests/system/test_everyday_incidents.py` says what an operator needs to hear of each."""
 
-from orca.model.alert import CauseKind
+from orca.model.alerts.views import CauseKind
 from simulations.bench.system.incidents.definition import Deploy, Exec, Incident, Stop
 from simulations.bench.system.incidents.everyday import apps
 from simulations.bench.system.incidents.services import DATABASE_URL, postgres, probe, redis, service, web_app

@@ -1,6 +1,6 @@
 """The incidents of the fresh set that follow a change, which is either guilty or harmless."""
 
-from orca.model.alert import CauseKind
+from orca.model.alerts.views import CauseKind
 from simulations.bench.system.incidents.definition import Deploy, Exec, ExecOutside, Outside, SetSecret
 from simulations.bench.system.incidents.fresh.builders import (
     DATABASE,

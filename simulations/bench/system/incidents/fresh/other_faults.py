@@ -1,6 +1,6 @@
 """The incidents of the fresh set whose cause an orchestrator can observe, and those that follow no change."""
 
-from orca.model.alert import CauseKind
+from orca.model.alerts.views import CauseKind
 from simulations.bench.system.incidents.definition import Deploy, Exec, ExecOutside, Stop
 from simulations.bench.system.incidents.fresh import apps
 from simulations.bench.system.incidents.fresh.builders import (

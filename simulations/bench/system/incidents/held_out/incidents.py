@@ -1,6 +1,6 @@
 """The incidents of the held-out set. Do not read this file while tuning the diagnosis."""
 
-from orca.model.alert import CauseKind
+from orca.model.alerts.views import CauseKind
 from simulations.bench.system.incidents.definition import Deploy, Exec, Incident, Stop
 from simulations.bench.system.incidents.held_out import apps
 from simulations.bench.system.incidents.services import PASSWORD, nginx, postgres, probe, redis, service, web_app

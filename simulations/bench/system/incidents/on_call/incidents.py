@@ -2,7 +2,7 @@
 
 from functools import partial
 
-from orca.model.alert import CauseKind
+from orca.model.alerts.views import CauseKind
 from simulations.bench.system.incidents.definition import Deploy, Exec, ExecOutside, Incident, Outside, Restart, Stop
 from simulations.bench.system.incidents.on_call import apps
 from simulations.bench.system.incidents.services import DATABASE_URL, PASSWORD, nginx, postgres, redis, service, web_app

@@ -5,7 +5,7 @@ One Orca command cures each incident in `CURABLE`, and none cures those in `INCU
 
 from functools import partial
 
-from orca.model.alert import CauseKind
+from orca.model.alerts.views import CauseKind
 from simulations.bench.system.incidents.definition import Deploy, Exec, ExecOutside, Incident, Outside, Restart, Stop
 from simulations.bench.system.incidents.everyday.incidents import psql
 from simulations.bench.system.incidents.services import DATABASE_URL, PASSWORD, nginx, postgres, redis, service, web_app

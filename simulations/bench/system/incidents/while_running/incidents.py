@@ -1,6 +1,6 @@
 """Faults of settings and data that make requests fail while every replica stays up."""
 
-from orca.model.alert import CauseKind
+from orca.model.alerts.views import CauseKind
 from simulations.bench.system.incidents.definition import Deploy, Exec, Incident
 from simulations.bench.system.incidents.services import DATABASE_URL, nginx, postgres, redis, web_app
 from simulations.bench.system.incidents.while_running import apps

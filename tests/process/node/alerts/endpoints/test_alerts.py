@@ -7,16 +7,16 @@ import pytest
 import trio
 import trio.testing
 
-from consensus.state.records import NotificationRecord, NotificationState, notification_key
+from consensus.state.records.alerts import NotificationRecord, NotificationState, notification_key
 from node.alerts.event_retention import RetainedEvents
 from node.api.server import ApiListen
 from node.monitoring.event_feed import HISTORY_MAX, REREAD_S, EventFeed
 from orca.client import NodeAddress, NodeClient, open_client
 from orca.errors import InvalidRequestError, NotFoundError
-from orca.model.alert import AcknowledgeRequest, AlertRule, AlertState, ResolveRequest, SilenceRequest
-from orca.model.event import EventKind, Severity
+from orca.model.access.roles_and_ca_states import ApiRole, Author
+from orca.model.alerts.views import AcknowledgeRequest, AlertRule, AlertState, ResolveRequest, SilenceRequest
+from orca.model.events import EventKind, Severity
 from orca.model.ids import AllocationId, ChannelName, ServiceId
-from orca.model.roles_and_ca_states import ApiRole, Author
 from orca.model.units import WallMs
 from tests.process.orca.cli.test_cli import orca
 from tests.support.node.api.crash_loop import crashing

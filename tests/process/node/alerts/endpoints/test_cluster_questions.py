@@ -5,9 +5,9 @@ import msgspec
 from node.api.server import ApiListen
 from orca.client import NodeAddress, open_client
 from orca.errors import NotAvailableError
-from orca.model.core_api_view import DeployRequest
+from orca.model.access.roles_and_ca_states import ApiRole, Author
+from orca.model.deploys.requests import DeployRequest
 from orca.model.ids import AllocationId
-from orca.model.roles_and_ca_states import ApiRole, Author
 from tests.process.node.alerts.endpoints.test_alerts import PAY
 from tests.process.orca.cli.test_cli import orca
 from tests.support.node.api.crash_loop import crashing

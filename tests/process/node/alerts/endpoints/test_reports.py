@@ -4,9 +4,9 @@ import trio
 
 from node.api.server import ApiListen
 from orca.client import NodeAddress, open_client
-from orca.model.core_api_view import DeployRequest
+from orca.model.access.roles_and_ca_states import ApiRole, Author
+from orca.model.deploys.requests import DeployRequest
 from orca.model.ids import SecretId
-from orca.model.roles_and_ca_states import ApiRole, Author
 from tests.process.node.alerts.endpoints.test_alerts import LOOP
 from tests.support.node.api.crash_loop import crashing
 from tests.support.node.api.fake_node import REPLICA, WEB, FakeControl, spec

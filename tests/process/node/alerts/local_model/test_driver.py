@@ -18,7 +18,7 @@ from node.alerts.local_model.messages import Completion
 from node.alerts.local_model.restart_backoff import FIRST_S
 from orca.config import AiSection
 from orca.errors import NotAvailableError
-from orca.model.doctor import ModelReport
+from orca.model.monitoring.doctor import ModelReport
 from tests.support.node.cluster.pki.cluster import SetClock
 
 FAKE = (sys.executable, "-m", "tests.process.node.alerts.local_model.fake_child")

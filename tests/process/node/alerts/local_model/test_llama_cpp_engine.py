@@ -12,7 +12,7 @@ from node.alerts.local_model.driver import COMMAND, LocalModel
 from node.alerts.local_model.grammar import one_of
 from node.alerts.local_model.llama_cpp_engine import BATCH_TOKENS
 from node.alerts.local_model.messages import Completion
-from node.core.clock_and_ids import SystemClock
+from node.core.clock.real_clock import SystemClock
 from orca.config import AiSection
 from orca.errors import NotAvailableError
 from orca.weights.gguf_conversion import convert

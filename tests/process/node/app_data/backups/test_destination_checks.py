@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from node.app_data.backups.destination_checks import is_network_path, section_findings
-from orca.model.backup import BackupSection
+from orca.model.backups.views import BackupSection
 
 
 @pytest.mark.parametrize(

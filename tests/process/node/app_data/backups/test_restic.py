@@ -9,11 +9,11 @@ from pathlib import Path
 import pytest
 import trio
 
-from consensus.state.repository_records import RepositorySettings
+from consensus.state.records.backup_repository import RepositorySettings
 from node.app_data.backups.repository.catalog import Manifest, Origin, Part, backup_tags, part_tags
 from node.app_data.backups.repository.restic import Restic
 from node.app_data.backups.repository.retention import expired
-from orca.backup.recovery_key import make_recovery_key, repository_access
+from orca.backups.recovery_key import make_recovery_key, repository_access
 from orca.errors import ForbiddenError, NodeUnreachableError, NotAvailableError, NotFoundError
 from tests.support.loopback_sshd import SSHD
 from tests.support.ports import free_port

@@ -5,8 +5,8 @@ import pytest
 from node.api.server import ApiListen
 from orca.client import NodeAddress, NodeClient, open_client
 from orca.errors import ConflictError, InvalidRequestError
-from orca.model.event import EventKind
-from orca.model.member_view import MemberState, RotateRequest, UserEventRequest
+from orca.model.events import EventKind
+from orca.model.nodes.members import MemberState, RotateRequest, UserEventRequest
 from tests.support.node.api.fake_node import FakeControl, event
 from tests.support.node.api.raw import serving
 

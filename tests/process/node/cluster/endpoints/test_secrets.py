@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from orca.model.ids import SecretId
-from orca.model.secret_view import SecretsReply, SetSecretsRequest
+from orca.model.secrets.views import SecretsReply, SetSecretsRequest
 from tests.support.node.api.fake_node import FakeControl
 from tests.support.node.api.raw import ask, serving
 

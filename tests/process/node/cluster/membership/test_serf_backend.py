@@ -16,20 +16,20 @@ from gossip.swim_and_serf_messages import Address
 from node.cluster.membership import Membership
 from node.cluster.membership.peer_facts import NODE_KEY, PeerFacts
 from node.cluster.membership.sidecar_failure_detector import HEARTBEAT_S
-from node.core.clock_and_ids import SystemClock, SystemIds
-from node.core.observed_state_watch import WatchedObservedTable
+from node.core.clock.real_clock import SystemClock, SystemIds
+from node.core.state.observed_state_watch import WatchedObservedTable
 from node.mesh.driver import MeshAddress
 from node.mesh.length_prefixed_stream import FrameStream
 from node.store.data_directory import DataDirectory
 from node.store.lmdb_environment import Environment
 from node.store.node_identity import Identity, start_identity
-from orca.clock_rng_ids import Rng
 from orca.config import AgentSection, GossipBackend, GossipSection
-from orca.model.core_api_view import Observation
-from orca.model.event import EventKind, Severity
+from orca.model.events import EventKind, Severity
 from orca.model.ids import NodeId, StateRevision
-from orca.model.member_view import GossipReply, MemberState
+from orca.model.nodes.members import GossipReply, MemberState
+from orca.model.observation import Observation
 from orca.model.units import Instant, WallMs
+from orca.timing.clock_rng_ids import Rng
 from tests.support.consensus.scheduler.fake_world import make_node
 from tests.support.gossip.rpc.memory_backend import AUTH_KEY, Served, comes, make_member, served
 

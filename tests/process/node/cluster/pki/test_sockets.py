@@ -29,10 +29,10 @@ from node.store.lmdb_environment import Environment
 from node.store.node_identity import read_identity
 from orca.config import GossipSection, NodeConfig
 from orca.errors import ForbiddenError, OrcaError, ProposalLostError
+from orca.model.access.join_token import JoinOptions, JoinToken
+from orca.model.access.roles_and_ca_states import NodeRole
 from orca.model.ids import ClusterId, NodeId
-from orca.model.join_token import JoinOptions, JoinToken
-from orca.model.node import NodeAddresses
-from orca.model.roles_and_ca_states import NodeRole
+from orca.model.nodes.facts import NodeAddresses
 from tests.support.consensus.desired_state import CountingIds
 from tests.support.node.cluster.pki.cluster import CLUSTER, Member, certify, order
 from tests.unit.node.cluster.pki.test_join_protocol import join, joining_context

@@ -21,7 +21,7 @@ from node.mesh.driver import Mesh, MeshAddress
 from node.mesh.stream_purpose import Purpose
 from orca.errors import ForbiddenError, NotAvailableError
 from orca.model.ids import NodeId, SecretId
-from orca.model.secrets import ACME_PROJECT, certificate_secret, secret_id
+from orca.model.secrets.references import ACME_PROJECT, certificate_secret, secret_id
 from orca.model.units import WallMs
 from tests.support.consensus.state.command_builders import done
 from tests.support.node.cluster.secrets.vault import HERE, Group, OneKeyVault

@@ -14,8 +14,8 @@ from josepy import decode_b64jose
 from msgspec.structs import replace
 
 from node.cluster.pki.cluster_ca import encode_key
-from node.core.acme_challenge import ChallengeType
-from node.core.tls_key_loading import load_chain
+from node.core.host.tls_key_loading import load_chain
+from node.core.ingress.acme_challenge import ChallengeType
 from node.ingress.acme.driver import OrderRejectedError, order_certificate
 from node.ingress.acme.library_extensions import certificate_id
 from node.ingress.acme.messages import Account, OrderCertificate

@@ -14,17 +14,17 @@ from josepy import decode_b64jose
 
 from consensus.driver import ReplicaDriver
 from consensus.state.commands import ClaimOrder, EncryptedEntry, IssuedCertificate, PutIssuer, SettleOrder
-from node.core.tls_key_loading import load_chain
-from node.core.wakeup import Wakeup
+from node.core.host.tls_key_loading import load_chain
+from node.core.tasks.wakeup import Wakeup
 from node.ingress.acme.library_extensions import certificate_id
 from node.ingress.certificates.acme_orders import CertificateOrders
 from node.ingress.certificates.challenge_broadcast import ChallengeBroadcast
 from node.ingress.certificates.dns_hook import DnsHook
 from orca.http import Request, Response, serve_http
 from orca.model.ids import RequestId
-from orca.model.ingress import IngressSpec
-from orca.model.secrets import certificate_secret
-from orca.model.spec import RouteSpec
+from orca.model.secrets.references import certificate_secret
+from orca.model.spec.ingress import IngressSpec
+from orca.model.spec.service import RouteSpec
 from orca.model.units import WallMs
 from tests.support.certificates import TestAuthority
 from tests.support.consensus.desired_state import CountingIds, make_spec

@@ -19,7 +19,7 @@ from node.mesh.driver import Mesh, MeshAddress
 from node.mesh.stream_purpose import Purpose
 from orca.errors import NotAvailableError
 from orca.model.ids import NodeId
-from orca.model.node import NodeAddresses
+from orca.model.nodes.facts import NodeAddresses
 from tests.support.consensus.state.command_builders import admit
 from tests.support.node.cluster.pki.cluster import CLUSTER
 from tests.support.node.mesh.credentials import TrustedCluster

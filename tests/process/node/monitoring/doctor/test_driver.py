@@ -12,14 +12,14 @@ import trio
 
 from gossip.codec import Keyring, PacketCodec
 from gossip.swim_and_serf_messages import Address
-from node.core.clock_and_ids import SystemClock
+from node.core.clock.real_clock import SystemClock
 from node.mesh.driver import Mesh, MeshAddress
 from node.mesh.stream_purpose import Purpose
 from node.monitoring.doctor.driver import Doctor, ProbeTarget
 from node.monitoring.doctor.node_report import disks_of
-from orca.model.core_api_view import Observation
-from orca.model.doctor import LinkKind, NodeReport
 from orca.model.ids import NodeId, StateRevision
+from orca.model.monitoring.doctor import LinkKind, NodeReport
+from orca.model.observation import Observation
 from orca.model.units import WallMs
 from tests.support.gossip.live.member import live_member
 from tests.support.node.mesh.credentials import TrustedCluster

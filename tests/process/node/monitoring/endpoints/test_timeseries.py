@@ -7,10 +7,10 @@ import pytest
 
 from node.monitoring.timeseries.series_names import replica_subject, service_subject
 from orca.cli.output.sparklines import sparkline
-from orca.model.core_api_view import DeployRequest
+from orca.model.access.roles_and_ca_states import ApiRole, Author
+from orca.model.deploys.requests import DeployRequest
 from orca.model.ids import AllocationId, ServiceId
-from orca.model.roles_and_ca_states import ApiRole, Author
-from orca.model.timeseries import SeriesPoint, SeriesReply
+from orca.model.monitoring.timeseries import SeriesPoint, SeriesReply
 from tests.process.orca.cli.test_cli import orca
 from tests.support.node.api.fake_node import NODE, REPLICA, WEB, FakeControl, spec
 from tests.support.node.api.raw import Answer, ask, serving

@@ -20,12 +20,12 @@ from node.proxy.request_metrics import RequestMetrics, ServiceTraffic
 from node.store.data_directory import DataDirectory
 from node.store.event_log import EventLog
 from node.store.lmdb_environment import Environment
-from orca.model.alert import AlertRule
-from orca.model.allocation import Allocation
-from orca.model.core_api_view import StatsView
-from orca.model.custom_alert_rule import OwnRule
-from orca.model.event import EventKind, NodeEvent, Severity
+from orca.model.alerts.custom_rules import OwnRule
+from orca.model.alerts.views import AlertRule
+from orca.model.events import EventKind, NodeEvent, Severity
 from orca.model.ids import AllocationId, NodeId, ServiceId, SpecRevision
+from orca.model.monitoring.views import StatsView
+from orca.model.replicas.allocation import Allocation
 from orca.model.units import Instant, WallMs
 
 NODE, WEB = NodeId("n-1"), ServiceId("default/web")

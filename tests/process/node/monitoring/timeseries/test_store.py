@@ -13,7 +13,7 @@ from node.monitoring.timeseries.thresholds import OpenCase
 from node.store.data_directory import DataDirectory
 from node.store.lmdb_environment import Environment
 from node.store.transaction import Database
-from orca.model.event import Severity
+from orca.model.events import Severity
 
 START_S = 1_700_000_040 // 60 * 60
 

@@ -19,7 +19,7 @@ from orca.model.ids import (
     ServiceName,
     SpecRevision,
 )
-from orca.model.spec import PortSpec, Resources, ServiceSpec, WasmModule, WasmWorld
+from orca.model.spec.service import PortSpec, Resources, ServiceSpec, WasmModule, WasmWorld
 from orca.model.units import Bytes, Instant, WallMs
 from tests.support.paths import ROOT
 

@@ -13,7 +13,7 @@ import trio.testing
 from node.runtime.interface import InstanceExited, InstanceState, LogStream
 from node.runtime.wasm.driver import WasmRuntime
 from orca.errors import ModuleInvalidError, RuntimeFailedError
-from orca.model.spec import FileSpec, LogSpec, MountKind, MountSpec, PortSpec, WasmWorld
+from orca.model.spec.service import FileSpec, LogSpec, MountKind, MountSpec, PortSpec, WasmWorld
 from orca.model.units import Bytes
 from tests.process.node.runtime.wasm import guests
 from tests.process.node.runtime.wasm.guests import WasmSubject

@@ -13,7 +13,7 @@ from trio.testing import wait_all_tasks_blocked
 from node.runtime.wasm.guest_network import GuestNetwork
 from node.runtime.wasm.wasi.host import Host, running
 from node.runtime.wasm.wasi.sockets import UdpSocket
-from orca.model.allowed_hosts import AllowedHosts
+from orca.model.network.allowed_hosts import AllowedHosts
 
 LOOPBACK = ip_address("127.0.0.1")
 

@@ -17,7 +17,7 @@ from node.runtime.wasm import http_server
 from node.runtime.wasm.driver import WasmRuntime
 from node.runtime.wasm.guest_threads import Call
 from orca.errors import PortTakenError
-from orca.model.spec import PortSpec, WasmWorld
+from orca.model.spec.service import PortSpec, WasmWorld
 from tests.process.node.runtime.wasm import guests
 from tests.process.node.runtime.wasm.guests import HEAD, WasmSubject
 from tests.support.contracts.runtime import collect, ignore_progress, launch, running

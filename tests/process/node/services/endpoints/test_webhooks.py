@@ -8,9 +8,9 @@ import pytest
 from consensus.state.cluster import Outcome
 from consensus.state.commands import CreateApiToken
 from consensus.state.commands.base import SCHEMA
+from orca.model.access.roles_and_ca_states import ApiRole
 from orca.model.ids import RequestId
-from orca.model.roles_and_ca_states import ApiRole
-from orca.model.spec import RouteSpec
+from orca.model.spec.service import RouteSpec
 from tests.process.node.services.git.test_webhook_listener import HOOK
 from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.state.command_builders import done

@@ -8,9 +8,9 @@ import trio
 from msgspec.structs import replace
 
 from consensus.state.commands.base import SCHEMA
-from consensus.state.records import WebhookRecord
-from node.core.proposer import Proposer
-from node.core.wakeup import Wakeup
+from consensus.state.records.access import WebhookRecord
+from node.core.state.proposer import Proposer
+from node.core.tasks.wakeup import Wakeup
 from node.services.git import webhook_deployer
 from node.services.git.fetch_and_deploy import CommitOrder, check_source, hook_environment
 from node.services.git.push_receiver import PushReceiver
@@ -19,9 +19,9 @@ from node.services.git.webhook_deployer import WebhookDeployer
 from node.services.git.webhook_listener import WebhookListener
 from node.services.git.webhook_policy import RETRIES, Trigger, has_news
 from orca.cli.git_hook import parse_push_options
-from orca.commit_outcome import CommitOutcome
 from orca.errors import ConflictError, DeployFailedError, ForbiddenError, InvalidRequestError, to_body
-from orca.model.event import EventKind, Severity
+from orca.git.commit_outcome import CommitOutcome
+from orca.model.events import EventKind, Severity
 from orca.model.ids import ProjectName, SecretId, WebhookId
 from orca.model.units import WallMs
 from tests.support.consensus.desired_state import make_spec

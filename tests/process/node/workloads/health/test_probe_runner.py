@@ -8,14 +8,14 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from node.core.clock_and_ids import SystemClock
+from node.core.clock.real_clock import SystemClock
 from node.runtime.docker.network import listening_sockets
 from node.workloads.health.host_header import HostHeaders
 from node.workloads.health.machine import BecameReady, BecameUnready, PortGate
 from node.workloads.health.probe_runner import AcceptCheck, CheckResult, HealthDriver, run_check
 from node.workloads.health.probe_selection import ProbeSet
-from orca.model.allocation import Endpoint
-from orca.model.spec import HttpCheck, TcpCheck
+from orca.model.replicas.allocation import Endpoint
+from orca.model.spec.service import HttpCheck, TcpCheck
 from tests.unit.node.workloads.health.test_probe_runner import ask
 
 Handler = Callable[[trio.SocketStream], Awaitable[None]]

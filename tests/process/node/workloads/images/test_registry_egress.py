@@ -9,16 +9,16 @@ from types import SimpleNamespace
 import pytest
 
 from consensus.state.cluster import ClusterState
-from node.core.egress import Egress
-from node.core.egress_connector import connect
+from node.core.network.egress import Egress
+from node.core.network.egress_connector import connect
 from node.workloads.images.registry_manifest_client import fetch_pin, is_denial
 from node.workloads.images.registry_preflight import check_plain_names, pull_problem
 from node.workloads.images.tag_resolution import ImageLookup
 from orca.config import NetworkSection, NodeConfig
 from orca.errors import ForbiddenError, ImageNotFoundError
-from orca.model.image_pin import ImagePin, with_pin
-from orca.model.image_reference import parse_reference
-from orca.model.spec import ImageOrigin
+from orca.model.images.pins import ImagePin, with_pin
+from orca.model.images.references import parse_reference
+from orca.model.spec.service import ImageOrigin
 from tests.support.consensus.desired_state import Cluster, make_spec
 
 

@@ -11,8 +11,8 @@ import pytest
 
 from node.workloads.images.registry_manifest_client import fetch_pin
 from orca.errors import ForbiddenError, ImageNotFoundError, NotAvailableError
-from orca.model.image_reference import parse_reference
-from orca.model.registry_credentials import RegistryCredentials
+from orca.model.images.references import parse_reference
+from orca.model.images.registry_credentials import RegistryCredentials
 
 
 def sha256(content):

@@ -24,9 +24,9 @@ from node.cluster.pki.join_protocol import JoinParameters, JoinServer
 from node.cluster.pki.local_key_store import BootstrapKeys, NodeKeys, OwnTrust, make_keys
 from node.cluster.pki.messages import GossipKeys, PeerAddress
 from node.cluster.pki.tls_credentials import NodeCredentials
+from orca.model.access.join_token import JoinToken, encode_random, short_fingerprint
+from orca.model.access.roles_and_ca_states import NodeRole
 from orca.model.ids import ClusterId, LogIndex, NodeId, RequestId, TokenId
-from orca.model.join_token import JoinToken, encode_random, short_fingerprint
-from orca.model.roles_and_ca_states import NodeRole
 from orca.model.units import Instant, WallMs
 from orca.version import VERSION
 from tests.support.consensus.desired_state import Cluster, CountingIds, image

@@ -13,16 +13,16 @@ from node.alerts.ask.fact_types import Facts
 from node.alerts.ask.question_parser import KnownNames, Question, parse_question
 from node.alerts.ask.topics import Topic
 from node.alerts.rule_engine import evaluate
-from orca.model.alert import AlertSummary, SummaryAuthor
-from orca.model.allocation import Phase
-from orca.model.ask_view import AnswerReply, CitationKind
-from orca.model.core_api_view import ServiceView
-from orca.model.event import EventKind, NodeEvent, Severity
+from orca.model.access.api_tokens_and_audit import AuditReply
+from orca.model.alerts.ask import AnswerReply, CitationKind
+from orca.model.alerts.views import AlertSummary, SummaryAuthor
+from orca.model.events import EventKind, NodeEvent, Severity
 from orca.model.ids import AllocationId, NodeId, ServiceId, SpecRevision
-from orca.model.member_view import MemberState, MemberView
-from orca.model.route_view import RoutesReply
-from orca.model.timeseries import SeriesPoint, SeriesView
-from orca.model.token_audit_view import AuditReply
+from orca.model.ingress.routes import RoutesReply
+from orca.model.monitoring.timeseries import SeriesPoint, SeriesView
+from orca.model.nodes.members import MemberState, MemberView
+from orca.model.replicas.allocation import Phase
+from orca.model.services.views import ServiceView
 from orca.model.units import WallMs
 from tests.support.node.api.fake_node import FakeControl, spec
 from tests.support.orca.commands.views import NODE, NOW_MS, OBSERVATION, allocation_view, service, status

@@ -12,20 +12,20 @@ from node.alerts.ask.question_parser import parse_question
 from node.alerts.ask.subjects import KnownNames
 from node.alerts.ask.topics import Topic
 from node.alerts.rule_engine import evaluate
-from orca.model.allocation import Phase
-from orca.model.backup import BackupsReply, BackupView
-from orca.model.certificate_view import CertificatesReply, CertificateView
-from orca.model.core_api_view import FieldChange, RevisionView
-from orca.model.doctor import DiskView, DoctorReply, NodeExamination, NodeReport
-from orca.model.event import EventKind, Severity
-from orca.model.member_view import MemberState, MemberView
-from orca.model.node_loss_view import NodeLoss, NodeLossReply
+from orca.model.access.api_tokens_and_audit import AuditReply, AuditView
+from orca.model.backups.views import BackupsReply, BackupView
+from orca.model.deploys.requests import FieldChange, RevisionView
+from orca.model.events import EventKind, Severity
+from orca.model.ingress.certificates import CertificatesReply, CertificateView
+from orca.model.ingress.routes import RoutesReply, RouteView
+from orca.model.monitoring.doctor import DiskView, DoctorReply, NodeExamination, NodeReport
+from orca.model.nodes.loss import NodeLoss, NodeLossReply
+from orca.model.nodes.members import MemberState, MemberView
+from orca.model.nodes.quorum import QuorumRole
 from orca.model.postgres import PostgresView
-from orca.model.quorum_view import QuorumRole
-from orca.model.route_view import RoutesReply, RouteView
-from orca.model.secret_view import SecretView
-from orca.model.spec import ContainerImage, RouteSpec, ScheduleSpec, ServiceSpec
-from orca.model.token_audit_view import AuditReply, AuditView
+from orca.model.replicas.allocation import Phase
+from orca.model.secrets.views import SecretView
+from orca.model.spec.service import ContainerImage, RouteSpec, ScheduleSpec, ServiceSpec
 from tests.support.orca.commands.views import NODE, NOW_MS, OBSERVATION, allocation_view, service
 from tests.unit.node.alerts.ask.test_answer_builder import event, sentences
 

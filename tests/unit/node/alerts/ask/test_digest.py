@@ -6,8 +6,8 @@ from node.alerts.ask.digest import digest
 from node.alerts.ask.fact_types import Facts
 from node.alerts.ask.follow_up import parse_conversation
 from node.alerts.ask.periods import DAY_MS, HOUR_MS, asked_period, period_between
-from orca.model.alert import AlertDeed, AlertState, AlertSummary, EarlierRun, PossibleCause, SummaryAuthor
-from orca.model.event import EventKind, NodeEvent
+from orca.model.alerts.views import AlertDeed, AlertState, AlertSummary, EarlierRun, PossibleCause, SummaryAuthor
+from orca.model.events import EventKind, NodeEvent
 from tests.unit.node.alerts.ask.test_follow_up import KNOWN
 from tests.unit.node.alerts.diagnosis.impact.test_assessment import alert
 

@@ -7,7 +7,7 @@ from node.alerts.ask.model_topic import needs_model, with_topic
 from node.alerts.ask.question_parser import KnownNames
 from node.alerts.ask.topics import Topic
 from orca.cli.conversation import QUESTIONS_MAX, Conversation
-from orca.model.spec import ContainerImage, ServiceSpec
+from orca.model.spec.service import ContainerImage, ServiceSpec
 from simulations.bench.incidents import view_of
 
 SPECS = [

@@ -8,10 +8,10 @@ from node.alerts.ask.follow_up import parse_conversation
 from node.alerts.ask.incident_answers import in_view_of
 from node.alerts.ask.model_topic import needs_model, with_topic
 from node.alerts.ask.topics import Topic
-from orca.model.core_api_view import RevisionView
-from orca.model.event import Severity
-from orca.model.incident_evidence import ChangeSupport, RecentChange
-from orca.model.node_loss_view import LossImpact, LossTopic
+from orca.model.alerts.incident_evidence import ChangeSupport, RecentChange
+from orca.model.deploys.requests import RevisionView
+from orca.model.events import Severity
+from orca.model.nodes.loss import LossImpact, LossTopic
 from tests.support.orca.commands.views import NOW_MS, OBSERVATION
 from tests.unit.node.alerts.ask.test_answer_builder import sentences
 from tests.unit.node.alerts.ask.test_checks import FACTS, KNOWN, loss_facts, said

@@ -9,8 +9,8 @@ from node.alerts.diagnosis.driver import _with_measurements
 from node.alerts.diagnosis.headline import service_headline
 from node.alerts.diagnosis.log_analysis import informative_lines
 from node.alerts.diagnosis.root_cause import diagnose
-from orca.model.alert import AlertRule, CauseKind
-from orca.model.spec import ContainerImage, Resources
+from orca.model.alerts.views import AlertRule, CauseKind
+from orca.model.spec.service import ContainerImage, Resources
 from tests.unit.node.alerts.diagnosis.test_root_cause import LOOP, SURGE, alert, api, project_of, service
 
 SLOW = AlertRule.SLOW_ANSWERS

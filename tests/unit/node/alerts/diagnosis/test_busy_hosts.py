@@ -5,7 +5,7 @@ import math
 import trio
 
 from node.alerts.diagnosis.busy_hosts import BusyHosts
-from orca.model.timeseries import SeriesPoint, SeriesReply, SeriesView
+from orca.model.monitoring.timeseries import SeriesPoint, SeriesReply, SeriesView
 from tests.support.orca.commands.views import NODE, OBSERVATION, allocation_view, service
 
 WEB = service("web", allocation_view("web"))

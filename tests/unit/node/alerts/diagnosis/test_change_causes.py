@@ -13,13 +13,14 @@ from node.alerts.diagnosis.root_cause import diagnose
 from node.alerts.diagnosis.timeline import TAKEOVERS
 from node.alerts.possible_causes import usual_causes
 from node.alerts.remedies import remedies_of, services_to_fix
-from node.core.credential_masking import MASK
-from orca.model.alert import AlertRule, AlertSummary, CauseKind, SummaryAuthor
-from orca.model.core_api_view import FieldChange, RevisionView, RolloutState
-from orca.model.event import NodeEvent
+from node.core.secrets.credential_masking import MASK
+from orca.model.alerts.incident_evidence import ChangeSupport
+from orca.model.alerts.views import AlertRule, AlertSummary, CauseKind, SummaryAuthor
+from orca.model.deploys.requests import FieldChange, RevisionView
+from orca.model.events import NodeEvent
 from orca.model.ids import display_name
-from orca.model.incident_evidence import ChangeSupport
-from orca.model.spec import MountSpec
+from orca.model.services.views import RolloutState
+from orca.model.spec.service import MountSpec
 from tests.support.orca.commands.views import allocation_view
 from tests.unit.node.alerts.diagnosis.test_root_cause import LOOP, SURGE, alert, project_of, service
 

@@ -3,12 +3,12 @@
 import pytest
 from msgspec.structs import replace
 
-from consensus.state.restore_records import ProjectRestore, ReplacedData
+from consensus.state.records.restores import ProjectRestore, ReplacedData
 from node.alerts.diagnosis.during_updates import is_part_of_update, undo_advice
 from node.services.updates.events import UpdateEvents
-from orca.model.alert import AlertRule, AlertState, AlertView
-from orca.model.event import Severity
-from orca.model.restore import RestorePhase
+from orca.model.alerts.views import AlertRule, AlertState, AlertView
+from orca.model.events import Severity
+from orca.model.restores.views import RestorePhase
 from orca.model.updates.progress import UpdatePhase
 from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.scheduler.fake_world import World

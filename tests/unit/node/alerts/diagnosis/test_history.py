@@ -5,7 +5,7 @@ import trio
 from msgspec.structs import replace
 
 from node.alerts.diagnosis.history import DiagnosisHistory, with_kept_diagnosis
-from orca.model.alert import AlertState, AlertSummary, CauseKind, PossibleCause, SummaryAuthor
+from orca.model.alerts.views import AlertState, AlertSummary, CauseKind, PossibleCause, SummaryAuthor
 from tests.unit.node.alerts.diagnosis.test_root_cause import SURGE, alert
 
 

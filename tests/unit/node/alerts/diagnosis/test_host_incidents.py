@@ -9,10 +9,10 @@ from node.alerts.diagnosis.host_incidents import merge_by_host
 from node.alerts.diagnosis.incident_grouping import absorbing, merge_by_root
 from node.alerts.diagnosis.root_cause import diagnose
 from node.alerts.rule_engine import evaluate
-from node.core.open_alerts import with_alerts
-from orca.model.alert import AlertDeed, CauseKind, SilenceView
-from orca.model.event import EventKind, NodeEvent, Severity
-from orca.model.spec import RestartPolicy, RestartSpec
+from node.core.alerts.open_alerts import with_alerts
+from orca.model.alerts.views import AlertDeed, CauseKind, SilenceView
+from orca.model.events import EventKind, NodeEvent, Severity
+from orca.model.spec.service import RestartPolicy, RestartSpec
 from tests.unit.node.alerts.diagnosis.test_root_cause import (
     BAD_CONFIG,
     LOOP,

@@ -7,7 +7,7 @@ import pytest
 from node.alerts.diagnosis.cause_ranking import log_causes
 from node.alerts.diagnosis.log_analysis import informative_lines
 from node.alerts.log_message import message_of
-from orca.model.alert import CauseKind
+from orca.model.alerts.views import CauseKind
 
 GUNICORN_BOOT = """\
 [2026-12-26 14:07:01 +0000] [8] [ERROR] Exception in worker process

@@ -7,11 +7,11 @@ from node.alerts.diagnosis.observations import SecretChange
 from node.alerts.remediation_policy import allowed
 from node.alerts.remedies import why_no_remedy
 from orca.config import AutoRemediateSection
-from orca.model.alert import AlertRule
-from orca.model.core_api_view import RolloutState
+from orca.model.alerts.remedies import RemedyAction
+from orca.model.alerts.views import AlertRule
 from orca.model.ids import display_name
-from orca.model.remedy import RemedyAction
-from orca.model.spec import MountSpec, ScheduleSpec
+from orca.model.services.views import RolloutState
+from orca.model.spec.service import MountSpec, ScheduleSpec
 from tests.unit.node.alerts.diagnosis.test_change_causes import (
     BUG,
     IMAGE,

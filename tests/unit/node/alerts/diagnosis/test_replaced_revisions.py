@@ -4,10 +4,10 @@ import pytest
 from msgspec.structs import replace
 
 from node.alerts.diagnosis.impact.measurement import measure
-from node.core.traffic_report import RecentRequests, Rejection, TrafficStep
+from node.core.monitoring.traffic_report import RecentRequests, Rejection, TrafficStep
 from node.monitoring.timeseries.handovers import RequestTimes
-from orca.model.alert import AlertRule
-from orca.model.core_api_view import RolloutState
+from orca.model.alerts.views import AlertRule
+from orca.model.services.views import RolloutState
 from tests.unit.node.alerts.diagnosis.test_change_causes import BUG, IMAGE, SINCE_MS, deployed, web, with_remedies
 from tests.unit.node.alerts.diagnosis.test_offered_fixes import BACK, BIG_HEADER, front, with_view
 from tests.unit.node.alerts.diagnosis.test_root_cause import LOOP, SURGE

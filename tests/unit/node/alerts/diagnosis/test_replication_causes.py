@@ -7,10 +7,11 @@ from node.alerts.diagnosis.driver import Situation
 from node.alerts.diagnosis.root_cause import diagnose
 from node.alerts.possible_causes import usual_causes
 from node.alerts.remedies import remedies_of
-from orca.model.alert import AlertRule, AlertState, CauseKind, EvidenceKind
-from orca.model.failover import FailoverSpec, HoldDelay
-from orca.model.route_rules import RouteRules
-from orca.model.spec import RouteSpec
+from orca.model.alerts.views import AlertRule, AlertState, CauseKind, EvidenceKind
+from orca.model.failover.reports import HoldDelay
+from orca.model.failover.settings import FailoverSpec
+from orca.model.spec.route_rules import RouteRules
+from orca.model.spec.service import RouteSpec
 from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.scheduler.failover_world import FailoverWorld
 from tests.support.node.api.endpoints import Endpoints

@@ -10,13 +10,15 @@ from node.alerts.diagnosis.observations import Observation, SecretChange
 from node.alerts.diagnosis.result import Project
 from node.alerts.diagnosis.root_cause import diagnose
 from node.alerts.rule_engine import evaluate
-from orca.model.alert import AlertRule, AlertState, AlertView, CauseKind
-from orca.model.core_api_view import AllocationView, FieldChange, MountSpace, RevisionView, StatsView
-from orca.model.event import EventKind, NodeEvent, Severity
-from orca.model.listener import Listener
+from orca.model.alerts.remedies import CauseFix, RemedyAction
+from orca.model.alerts.views import AlertRule, AlertState, AlertView, CauseKind
+from orca.model.deploys.requests import FieldChange, RevisionView
+from orca.model.events import EventKind, NodeEvent, Severity
+from orca.model.monitoring.views import MountSpace, StatsView
 from orca.model.references.mentions import dependencies_of, hosts_in
-from orca.model.remedy import CauseFix, RemedyAction
-from orca.model.spec import ContainerImage, MountSpec, PortSpec, RouteSpec, ServiceSpec
+from orca.model.replicas.listener import Listener
+from orca.model.services.views import AllocationView
+from orca.model.spec.service import ContainerImage, MountSpec, PortSpec, RouteSpec, ServiceSpec
 from simulations.bench.incidents import view_of
 
 replace = msgspec.structs.replace

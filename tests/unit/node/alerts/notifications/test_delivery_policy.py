@@ -5,7 +5,7 @@ from typing import Any
 
 import msgspec
 
-from consensus.state.records import (
+from consensus.state.records.alerts import (
     ChannelRecord,
     NotificationClaim,
     NotificationRecord,
@@ -15,8 +15,8 @@ from consensus.state.records import (
 from node.alerts.notifications.backoff import INTERVAL_S, RETRY_S, RETRY_S_MAX, ChannelBackoff
 from node.alerts.notifications.delivery_policy import GONE_S, MissingAlerts, Notification, due_notifications
 from node.alerts.notifications.templates import LINES_MAX, format_message
-from orca.model.alert import AlertDeed, AlertRule, AlertState, AlertView, PossibleCause, SilenceView
-from orca.model.event import Severity
+from orca.model.alerts.views import AlertDeed, AlertRule, AlertState, AlertView, PossibleCause, SilenceView
+from orca.model.events import Severity
 from orca.model.ids import ChannelName, NodeId, ProjectName, SecretId, ServiceId, SilenceId
 from orca.model.units import Instant, WallMs
 

@@ -15,8 +15,8 @@ import trio.testing
 
 from consensus.state.cluster import ClusterState, Outcome
 from consensus.state.commands import Command, EncryptedEntry, PutChannel, PutDataKey, PutSecrets, SettleNotifications
-from consensus.state.handlers.notifications import CLAIM_MS
-from consensus.state.records import NotificationClaim, notification_key
+from consensus.state.handlers.alerts.notifications import CLAIM_MS
+from consensus.state.records.alerts import NotificationClaim, notification_key
 from node.alerts.ask.periods import DAY_MS, HOUR_MS
 from node.alerts.notifications.daily_summaries import INTERVAL_S, DailySummaries
 from node.alerts.notifications.driver import Notifier
@@ -24,14 +24,14 @@ from node.alerts.notifications.quorum_loss_reporter_election import HANDOVER_S, 
 from node.alerts.notifications.templates import Message
 from node.alerts.notifier_data_access import NodeAdapter
 from node.alerts.summaries.alert_facts import overview_of
-from node.core.wakeup import Wakeup
+from node.core.tasks.wakeup import Wakeup
 from node.services.updates.announcements import announcements
 from orca.errors import NotAvailableError, NotDeliveredError
-from orca.model.alert import AlertProse, Overview
-from orca.model.event import EventKind, NodeEvent, Severity
+from orca.model.alerts.views import AlertProse, Overview
+from orca.model.events import EventKind, NodeEvent, Severity
 from orca.model.ids import ChannelName, NodeId, RequestId, SecretId, ServiceId
-from orca.model.member_view import MemberState, MemberView
-from orca.model.quorum_view import QuorumMember, QuorumReply, QuorumRole
+from orca.model.nodes.members import MemberState, MemberView
+from orca.model.nodes.quorum import QuorumMember, QuorumReply, QuorumRole
 from orca.model.units import Instant, WallMs
 from orca.model.updates.progress import UpdatePhase
 from tests.support.consensus.update_records import put_update

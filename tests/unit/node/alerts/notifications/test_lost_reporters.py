@@ -2,8 +2,8 @@
 
 from node.alerts.notifications.lost_reporters import RETURN_MS, LostReporters
 from node.alerts.rule_engine import evaluate
-from orca.model.event import EventKind
-from orca.model.member_view import MemberState, MemberView
+from orca.model.events import EventKind
+from orca.model.nodes.members import MemberState, MemberView
 from tests.unit.node.alerts.diagnosis.test_host_incidents import event
 
 

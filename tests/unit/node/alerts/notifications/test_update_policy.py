@@ -3,7 +3,7 @@
 from msgspec.structs import replace
 
 from node.alerts.notifications.update_policy import GROUP_WAIT_MS, SPREAD_MS, ChannelKnowledge
-from orca.model.alert import AlertRule, CauseKind
+from orca.model.alerts.views import AlertRule, CauseKind
 from tests.unit.node.alerts.diagnosis.test_history import diagnosed
 from tests.unit.node.alerts.diagnosis.test_root_cause import LOOP
 

@@ -7,10 +7,11 @@ from msgspec.structs import replace
 from node.alerts.report.builder import Readings, build_report
 from node.alerts.report.markdown import markdown_of
 from node.alerts.report.metrics import describe_metrics
-from node.core.redaction import without_secrets
-from orca.model.alert import TimelineEntry
-from orca.model.core_api_view import FieldChange, LogRecord, RevisionView
-from orca.model.timeseries import SeriesPoint, SeriesView
+from node.core.secrets.redaction import without_secrets
+from orca.model.alerts.views import TimelineEntry
+from orca.model.deploys.requests import FieldChange, RevisionView
+from orca.model.monitoring.timeseries import SeriesPoint, SeriesView
+from orca.model.monitoring.views import LogRecord
 from tests.support.node.diagnosed_alerts import alert_with_log
 
 WEB = "default/web"

@@ -10,9 +10,10 @@ from msgspec.structs import replace
 from node.alerts.diagnosis.collector import INTERNAL_VIEWER
 from node.alerts.report.reader import ReportReader
 from orca.errors import NotAvailableError
-from orca.model.alert import AlertImpact, AlertRule
-from orca.model.core_api_view import FieldChange, LogRecord, RevisionView
-from orca.model.incident_evidence import ChangeSupport, RecentChange
+from orca.model.alerts.incident_evidence import ChangeSupport, RecentChange
+from orca.model.alerts.views import AlertImpact, AlertRule
+from orca.model.deploys.requests import FieldChange, RevisionView
+from orca.model.monitoring.views import LogRecord
 from orca.specs.text_loader import load_text
 from tests.support.node.diagnosed_alerts import alert_with_log
 

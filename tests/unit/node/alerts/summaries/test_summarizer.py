@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from node.alerts.summaries.alert_facts import overview_of
 from node.alerts.summaries.summarizer import QUEUED_MAX, RETRY_S, Summarizer, note_of
 from orca.errors import NotAvailableError
-from orca.model.alert import AlertProse
+from orca.model.alerts.views import AlertProse
 from tests.support.node.api.fake_model import FakeWriter
 from tests.support.node.diagnosed_alerts import alert_with_log
 

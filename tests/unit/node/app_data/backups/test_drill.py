@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from consensus.state.apply import apply
 from consensus.state.commands import ClaimBackup, PutChannel, PutServices, SpecEntry
 from consensus.state.commands.public_address import PutFloatingIp, PutZone
-from consensus.state.records import JobResult
+from consensus.state.records.services import JobResult
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
 from node.app_data.backups.repository.read_only import ReadOnlyRestic
 from node.app_data.backups.restored_state import restore_state
@@ -17,12 +17,12 @@ from orca.cli.servers.commands import _check_drill_context
 from orca.cli.servers.remote.daemon import NodeState
 from orca.client.contexts import SavedContext, SavedNode
 from orca.errors import ConflictError
-from orca.model.allocation import Phase
-from orca.model.backup_repository import RepositoryAccess
-from orca.model.connectivity import is_isolated, with_network
-from orca.model.mount_options import MountOptions
-from orca.model.network_options import NetworkDefinition
-from orca.model.spec import MountKind, MountSpec, RestartPolicy, RestartSpec, ScheduleSpec
+from orca.model.backups.repository import RepositoryAccess
+from orca.model.replicas.allocation import Phase
+from orca.model.spec.connectivity import is_isolated, with_network
+from orca.model.spec.mount_options import MountOptions
+from orca.model.spec.network_options import NetworkDefinition
+from orca.model.spec.service import MountKind, MountSpec, RestartPolicy, RestartSpec, ScheduleSpec
 from tests.support.consensus.desired_state import make_spec
 from tests.support.node.cluster.pki.cluster import NOW_MS
 from tests.unit.node.app_data.backups.test_restored_state import DB, KEYS, LATER, backed_up, with_secret

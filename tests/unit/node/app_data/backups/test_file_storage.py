@@ -1,7 +1,7 @@
 """Retention of backup files."""
 
 from node.app_data.backups.file_storage import FileStorage
-from orca.model.backup import BackupSection
+from orca.model.backups.views import BackupSection
 
 
 async def test_new_backup_survives_files_from_a_clock_that_was_ahead(tmp_path):

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
-from consensus.state.repository_records import (
+from consensus.state.records.backup_repository import (
     RepositoryRecord,
     RepositorySettings,
     RepositoryStatus,
@@ -32,12 +32,12 @@ from node.app_data.backups.repository.retention import expired
 from node.app_data.backups.repository.views import backup_view
 from node.app_data.backups.schedule import due_ms, verification_due_ms
 from node.app_data.restores.backup_choice import named_backup
-from orca.backup.recovery_key import make_recovery_key, repository_access
-from orca.backup_times import format_end
-from orca.cli.data.backup_repository_output import print_advice
+from orca.backups.recovery_key import make_recovery_key, repository_access
+from orca.backups.repository_address import parse_repository
+from orca.cli.data.backups.repository_output import print_advice
 from orca.cli.output.console import Console
 from orca.errors import ConflictError, InvalidRequestError, NotAvailableError, NotFoundError
-from orca.repository_address import parse_repository
+from orca.messages.times import format_end
 
 HOUR = 3_600_000
 ONLY_LAST = RepositorySettings(url="/r", keep=1, keep_daily=0, keep_weekly=0)

@@ -5,24 +5,24 @@ from msgspec.structs import replace
 
 from consensus.postgres.group import PostgresGroup
 from consensus.scheduler.placement.node_snapshot import snapshot_node
-from consensus.state.backup_queries import item_name
 from consensus.state.commands import AdmitNode, ConfirmVolume, RemoveNode
 from consensus.state.commands.backups import (
     ClaimRepository,
     RecordRestoreProgress,
     SetBackupRepository,
 )
-from consensus.state.failover_records import FailoverGroup
-from consensus.state.records import BackupsRecord
-from consensus.state.repository_records import (
+from consensus.state.queries.backups import item_name
+from consensus.state.records.backup_repository import (
     ItemStatus,
     RepositoryRecord,
     RepositorySettings,
     RepositoryStatus,
     RestoreProgress,
 )
-from consensus.state.transfer_records import VolumeRef
-from consensus.state.volume_records import VolumeHome, VolumeRecord
+from consensus.state.records.backups import BackupsRecord
+from consensus.state.records.failover import FailoverGroup
+from consensus.state.records.volume_transfers import VolumeRef
+from consensus.state.records.volumes import VolumeHome, VolumeRecord
 from node.app_data.backups.coverage import coverage, groups
 from node.app_data.backups.repository.catalog import Base, Bundle, Catalog, Manifest, Part
 from node.app_data.backups.repository.restore_plan import choose_target, is_wanted, restore_items
@@ -30,11 +30,11 @@ from node.app_data.backups.repository.verification_plan import trials
 from node.app_data.backups.repository.wal_positions import Mark
 from node.runtime.bind_source_inspection import PathKind
 from orca.errors import NotAvailableError
-from orca.model.failover import FailoverSpec
+from orca.model.failover.settings import FailoverSpec
 from orca.model.postgres import PostgresSpec
-from orca.model.spec import MountKind, MountSpec
-from orca.model.storage import pinned_volumes
-from orca.model.volume_backup_setting import SavingSpec
+from orca.model.spec.service import MountKind, MountSpec
+from orca.model.spec.volume_backup import SavingSpec
+from orca.model.volumes.storage import pinned_volumes
 from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.scheduler.fake_world import World, make_node
 

@@ -14,21 +14,21 @@ from consensus.state.commands import (
     RolloutUpdate,
 )
 from consensus.state.commands.base import SCHEMA
-from consensus.state.preview_names import is_within
+from consensus.state.queries.access.preview_names import is_within
 from consensus.state.snapshot import encode_snapshot
 from node.app_data.backups.archive_contents import PreparedBackup, SnapshotInfo, describe
 from node.app_data.backups.restored_state import RestoredCluster, restore_state
 from node.cluster.pki.data_keys import DataKeys
 from node.cluster.pki.local_key_store import make_keys
 from node.cluster.pki.peer_verification import verify_certificate
-from orca.backup import Backup
+from orca.backups import Backup
 from orca.errors import InvalidRequestError, RemovedError
-from orca.model.allocation import Allocation
-from orca.model.core_api_view import RolloutState
+from orca.model.access.roles_and_ca_states import ApiRole
 from orca.model.ids import AllocationId, LogIndex, NodeId, RequestId, SecretId, ServiceId
-from orca.model.job_derivation import ONE_OFF
-from orca.model.roles_and_ca_states import ApiRole
-from orca.model.spec import RestartPolicy, RestartSpec
+from orca.model.replicas.allocation import Allocation
+from orca.model.services.views import RolloutState
+from orca.model.spec.job_derivation import ONE_OFF
+from orca.model.spec.service import RestartPolicy, RestartSpec
 from orca.model.units import WallMs
 from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.state.command_builders import digest, done

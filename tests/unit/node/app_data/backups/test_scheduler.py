@@ -19,8 +19,8 @@ from msgspec.structs import replace
 
 from consensus.driver import ReplicaDriver
 from consensus.state.commands import AdmitNode, ChangeSettings, ClaimBackup, CommitPlan, RolloutUpdate, WrapDataKey
-from consensus.state.handlers.backups import CLAIM_MS
-from consensus.state.repository_records import RepositoryRecord, RepositorySettings, RestoreProgress
+from consensus.state.handlers.backups.schedule import CLAIM_MS
+from consensus.state.records.backup_repository import RepositoryRecord, RepositorySettings, RestoreProgress
 from node.app_data.backups.api_operations import BackupManager
 from node.app_data.backups.archive_contents import PreparedBackup, SnapshotInfo
 from node.app_data.backups.coverage import BackupItem
@@ -31,18 +31,19 @@ from node.app_data.backups.scheduler import BackupScheduler
 from node.cluster.pki.cluster_ca import key_fingerprint
 from node.cluster.pki.data_keys import DataKeys
 from node.cluster.pki.local_key_store import make_keys
-from node.core.proposer import Proposer
-from node.core.wakeup import Wakeup
-from orca.backup import make_recovery_key, read_backup
+from node.core.state.proposer import Proposer
+from node.core.tasks.wakeup import Wakeup
+from orca.backups import make_recovery_key, read_backup
 from orca.config import decode_config
 from orca.errors import ConflictError, InvalidConfigError
-from orca.model.allocation import Allocation
-from orca.model.backup import BackupSection
-from orca.model.core_api_view import Observation, RolloutState
-from orca.model.event import EventKind, Severity
+from orca.model.backups.views import BackupSection
+from orca.model.events import EventKind, Severity
 from orca.model.ids import AllocationId, BlobDigest, LogIndex, NodeId, RequestId, ServiceId, SpecRevision
-from orca.model.spec import MountSpec
-from orca.model.volume_backup_setting import SavingSpec
+from orca.model.observation import Observation
+from orca.model.replicas.allocation import Allocation
+from orca.model.services.views import RolloutState
+from orca.model.spec.service import MountSpec
+from orca.model.spec.volume_backup import SavingSpec
 from tests.support.consensus.desired_state import CountingIds, make_spec
 from tests.support.node.cluster.pki.cluster import CLUSTER, HOUR_MS, NOW_MS, Member
 

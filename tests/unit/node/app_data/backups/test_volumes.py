@@ -14,10 +14,10 @@ import trio
 from consensus.state.commands import AdmitNode, ChangeSettings, ConfirmVolume, RaiseSchema
 from consensus.state.commands.volume_transfers import RemoveVolume
 from node.runtime.wasm.volume_backup import WasmVolumeData
-from orca.backup import is_of_volume, make_recovery_key, packed_files, read_backup, read_volume
+from orca.backups import is_of_volume, make_recovery_key, packed_files, read_backup, read_volume
 from orca.errors import ConflictError, InvalidRequestError, NotFoundError
 from orca.model.ids import NodeId, ProjectName, RequestId, ServiceId
-from orca.model.spec import MountSpec, RuntimeKind
+from orca.model.spec.service import MountSpec, RuntimeKind
 from orca.model.units import WallMs
 from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.scheduler.fake_world import make_node

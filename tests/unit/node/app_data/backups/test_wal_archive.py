@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
 from consensus.state.commands.base import SCHEMA
-from consensus.state.repository_records import ItemStatus, RepositoryRecord, RepositorySettings, RepositoryStatus
+from consensus.state.records.backup_repository import ItemStatus, RepositoryRecord, RepositorySettings, RepositoryStatus
 from node.app_data.backups.coverage import BackupItem
 from node.app_data.backups.repository import wal_driver, wal_shipper
 from node.app_data.backups.repository.catalog import (
@@ -39,9 +39,9 @@ from node.app_data.backups.repository.wal_positions import Mark, Span, parse_his
 from node.app_data.backups.repository.wal_replay import _LAST_COMMIT
 from node.app_data.backups.repository.wal_servers import archives_wal
 from node.app_data.backups.repository.wal_shipper import _extended
-from node.core.wakeup import Wakeup
+from node.core.tasks.wakeup import Wakeup
 from orca.errors import NotAvailableError
-from orca.model.restore import SourceKind, VolumeSource
+from orca.model.restores.views import SourceKind, VolumeSource
 
 VOLUME, MB = "shop/data", 2**20
 EPOCH = datetime.fromtimestamp(0, UTC)

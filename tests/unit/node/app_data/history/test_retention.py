@@ -5,13 +5,14 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from consensus.state.failover_records import FailoverGroup
+from consensus.state.records.failover import FailoverGroup
 from node.app_data.history.retention import exceeds_budget, expendable, thinned
 from node.app_data.pool.history_record import RELEASE_PINS_MAX, History, Pin
 from node.app_data.pool.member_record import MemberRecord, Restored
 from node.app_data.replication.messages import Offer
 from node.app_data.replication.record_changes import parent_for, with_received
-from orca.model.failover import FailoverSpec, SnapshotId
+from orca.model.failover.reports import SnapshotId
+from orca.model.failover.settings import FailoverSpec
 
 MINUTE, HOUR, DAY = 60_000, 3_600_000, 86_400_000
 GROUP = FailoverGroup(id="g", project="shop", settings=FailoverSpec(), members=("a", "b"), owner="a")

@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from consensus.failover.ownership import in_quorum
-from consensus.state.failover_records import FailoverPhase
+from consensus.state.records.failover import FailoverPhase
 from node.app_data.pool.member_record import MemberRecord
 from node.app_data.replication.journal import Journal
 from node.app_data.replication.messages import Offer
@@ -14,7 +14,7 @@ from node.app_data.replication.record_changes import (
     with_received,
     with_taken,
 )
-from orca.model.failover import NO_SNAPSHOT, CopyFault, SnapshotId
+from orca.model.failover.reports import NO_SNAPSHOT, CopyFault, SnapshotId
 from tests.unit.consensus.failover.groups import EPOCH, MOUNT, VERSION, group, snapshots
 
 ELECTING = group(phase=FailoverPhase.ELECTING)

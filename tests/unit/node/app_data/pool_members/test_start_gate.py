@@ -4,18 +4,18 @@ import pytest
 from msgspec.structs import replace
 
 from consensus.state.commands import ConfirmVolume
-from consensus.state.failover_records import UNATTACHED, FailoverPhase, VolumeChange
-from node.app_data.pool_members.start_gate import (
+from consensus.state.records.failover import UNATTACHED, FailoverPhase, VolumeChange
+from node.app_data.pool_members.start_guard import (
     ISOLATION_S,
     MountedVolumes,
     StartGate,
     hold_back_unstored,
     must_stop_writers,
 )
-from node.core.permit import NO_PERMIT
-from orca.model.allocation import DesiredStatus
-from orca.model.failover import FailoverSpec
+from node.core.services.permit import NO_PERMIT
+from orca.model.failover.settings import FailoverSpec
 from orca.model.postgres import Priority
+from orca.model.replicas.allocation import DesiredStatus
 from tests.support.consensus.scheduler.failover_world import FailoverWorld
 from tests.unit.consensus.failover.groups import group
 

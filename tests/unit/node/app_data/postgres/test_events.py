@@ -2,7 +2,7 @@
 
 from consensus.state.commands.postgres import SwitchPrimary
 from node.app_data.postgres.events import DatabaseEvents
-from orca.model.event import EventKind
+from orca.model.events import EventKind
 from simulations.postgres.host import SERVICE
 from tests.support.postgres_site import Site
 

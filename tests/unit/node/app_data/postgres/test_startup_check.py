@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from consensus.state.transfer_records import Cleanup
+from consensus.state.records.volume_transfers import Cleanup
 from tests.support.postgres_site import Site
 
 

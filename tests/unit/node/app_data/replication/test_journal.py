@@ -5,7 +5,7 @@ import math
 import pytest
 from msgspec.structs import replace
 
-from consensus.state.failover_records import FailoverPhase
+from consensus.state.records.failover import FailoverPhase
 from node.app_data.pool.member_record import MemberRecord
 from node.app_data.replication.increments import JOURNAL_BYTES, JOURNAL_S
 from node.app_data.replication.journal import PENDING_BYTES_MAX, REPLAY_AFTER_S, Journal
@@ -18,7 +18,7 @@ from node.app_data.replication.shipping import (
     Shipping,
 )
 from orca.errors import ConflictError
-from orca.model.failover import CopyFault, SnapshotId
+from orca.model.failover.reports import CopyFault, SnapshotId
 from tests.unit.consensus.failover.groups import EPOCH, group, snapshots
 
 NAME = "journal"

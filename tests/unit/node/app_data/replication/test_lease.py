@@ -6,16 +6,16 @@ from types import SimpleNamespace
 import pytest
 from trio.testing import memory_stream_pair
 
-from consensus.state.allocation_table import AllocationTable
-from consensus.state.failover_records import FailoverPhase
+from consensus.state.records.failover import FailoverPhase
+from consensus.state.tables.allocations import AllocationTable
 from node.app_data.replication.confirmation import Confirmations
 from node.app_data.replication.lane import Round
 from node.app_data.replication.lease import KEPT_S, LEASE_S, GrantedLease, is_confined_to_owner, may_grant_permit
 from node.app_data.replication.messages import Inventory
 from node.app_data.replication.shipping import HEARTBEAT_S, RENEW_AFTER_S
 from node.mesh.length_prefixed_stream import FrameStream
-from orca.model.allocation import Allocation, DesiredStatus
-from orca.model.failover import CopyReport, SnapshotId
+from orca.model.failover.reports import CopyReport, SnapshotId
+from orca.model.replicas.allocation import Allocation, DesiredStatus
 from tests.unit.consensus.failover.groups import EPOCH, VERSION, group
 from tests.unit.node.app_data.replication.test_patience import HOLD, no_permit
 from tests.unit.node.app_data.replication.test_shipping import RECORD, run_round, shipping_of

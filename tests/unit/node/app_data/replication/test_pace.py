@@ -8,7 +8,7 @@ from node.app_data.replication.lane import OFFER_LATE_S, Round
 from node.app_data.replication.messages import Inventory
 from node.app_data.replication.pace import LASTING_S, REMEMBERED_S, STEP_S_MAX, Pace
 from node.app_data.replication.shipping import ROUND_LATE_S, SLOW
-from orca.model.failover import CopyReport, SnapshotId
+from orca.model.failover.reports import CopyReport, SnapshotId
 from tests.unit.consensus.failover.groups import EPOCH, VERSION, snapshots
 from tests.unit.node.app_data.replication.test_shipping import RECORD, shipping_of
 

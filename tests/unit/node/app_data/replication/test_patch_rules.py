@@ -5,14 +5,14 @@ import math
 import pytest
 from msgspec.structs import replace
 
-from consensus.state.failover_records import FailoverPhase
+from consensus.state.records.failover import FailoverPhase
 from node.app_data.replication.increments import JOURNAL_S, SKIPPED_ROUNDS_MAX, PatchAttempts
 from node.app_data.replication.journal import Journal
 from node.app_data.replication.lane import Round
 from node.app_data.replication.messages import Increment, Inventory
 from node.app_data.replication.record_changes import with_offered, with_replayed
 from node.app_data.replication.shipping import PROOF_WAIT_S
-from orca.model.failover import SnapshotId
+from orca.model.failover.reports import SnapshotId
 from orca.version import VERSION
 from tests.unit.consensus.failover.groups import EPOCH, group, snapshots
 from tests.unit.node.app_data.replication.test_journal import (

@@ -9,14 +9,15 @@ import trio
 from msgspec.structs import replace
 from trio.testing import memory_stream_pair
 
-from consensus.state.allocation_table import AllocationTable
+from consensus.state.tables.allocations import AllocationTable
 from node.app_data.pool.member_record import MemberRecord
 from node.app_data.replication.confirmation import Confirmations
 from node.app_data.replication.patience import REMEMBERED_S, SLOW_S, Patience, RecentDelays
 from node.app_data.replication.shipping import HOPELESS_AFTER_FAILURES, Shipping
 from node.mesh.length_prefixed_stream import FrameStream
 from orca.errors import NotAvailableError
-from orca.model.failover import HoldDelay, WriteHold
+from orca.model.failover.reports import HoldDelay
+from orca.model.failover.settings import WriteHold
 from tests.unit.consensus.failover.groups import EPOCH, group
 
 HOLD = WriteHold(project="shop", group="g1", epoch=EPOCH, timeout_s=30.0)

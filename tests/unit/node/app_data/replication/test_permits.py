@@ -16,7 +16,7 @@ from node.app_data.replication.permits.usage import RENEW_AGAIN_S, RENEW_BEFORE_
 from node.app_data.replication.rounds import LeasedData
 from node.app_data.replication.shipping import RENEW_AFTER_S
 from node.cluster.replication.raft_event_dispatch import StateChanges
-from node.core.wakeup import Wakeup
+from node.core.tasks.wakeup import Wakeup
 from tests.unit.consensus.failover.groups import EPOCH, group
 from tests.unit.node.app_data.replication.test_lease import state_with
 from tests.unit.node.app_data.replication.test_patience import HOLD

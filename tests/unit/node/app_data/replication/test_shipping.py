@@ -14,7 +14,8 @@ from node.app_data.replication.shipping import (
     RETRY,
     Shipping,
 )
-from orca.model.failover import CopyFault, CopyReport, SnapshotId, WriteHold
+from orca.model.failover.reports import CopyFault, CopyReport, SnapshotId
+from orca.model.failover.settings import WriteHold
 from tests.unit.consensus.failover.groups import EPOCH, VERSION, group, snapshots
 
 RECORD = MemberRecord(node="a", group=group(), snapshots=snapshots(1), has_live=True)

@@ -11,7 +11,7 @@ from node.app_data.replication.confirmation import Confirmations
 from node.app_data.replication.waits.collector import PATIENCE_S, PAUSE_S, RESPONSE_AGE_S_MAX, WaitCollector
 from node.app_data.replication.waits.recent_waits import RecentWaits
 from orca.errors import NotAvailableError
-from orca.model.failover_view import FailoverState, FailoverView
+from orca.model.failover.views import FailoverState, FailoverView
 from tests.support.consensus.scheduler.failover_world import FailoverWorld
 
 SHOP = FailoverView(project="shop", state=FailoverState.PROTECTED)

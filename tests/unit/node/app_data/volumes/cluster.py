@@ -4,8 +4,8 @@ from msgspec.structs import replace
 
 from consensus.state.commands import RaiseSchema, RemoveNode
 from consensus.state.commands.base import SCHEMA
-from orca.model.allocation import DesiredStatus
-from orca.model.spec import MountKind, MountSpec
+from orca.model.replicas.allocation import DesiredStatus
+from orca.model.spec.service import MountKind, MountSpec
 from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.scheduler.fake_world import make_node
 from tests.support.node.scheduling import Admitted

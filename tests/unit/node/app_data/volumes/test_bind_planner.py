@@ -6,9 +6,9 @@ from consensus.state.commands import ConfirmVolume, ReserveVolumes
 from node.app_data.volumes.bind_planner import plan_storage
 from node.runtime.bind_source_inspection import PathInfo, PathKind
 from orca.errors import ConflictError
-from orca.model.mount_options import MountOptions
-from orca.model.spec import MountSpec, PlacementSpec, ServiceMode
-from orca.model.storage import image_volume_name
+from orca.model.spec.mount_options import MountOptions
+from orca.model.spec.service import MountSpec, PlacementSpec, ServiceMode
+from orca.model.volumes.storage import image_volume_name
 from tests.support.consensus.desired_state import make_spec
 from tests.unit.node.app_data.volumes.cluster import Cluster, bind, stateful
 

@@ -5,8 +5,8 @@ import pytest
 from consensus.state.commands import ReserveVolumes
 from node.app_data.volumes.external_volume_planner import plan_links, survey_keys, without_exact_names
 from node.runtime.bind_source_inspection import PathInfo, PathKind
-from orca.model.mount_options import MountOptions
-from orca.model.spec import MountSpec, PlacementSpec, template_of
+from orca.model.spec.mount_options import MountOptions
+from orca.model.spec.service import MountSpec, PlacementSpec, template_of
 from tests.support.consensus.desired_state import make_spec
 from tests.unit.node.app_data.volumes.cluster import Cluster
 

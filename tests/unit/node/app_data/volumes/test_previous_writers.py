@@ -5,9 +5,9 @@ import trio
 from msgspec.structs import replace
 
 from node.app_data.volumes.previous_writers import PreviousWriters
-from node.core.observed_state_watch import WatchedObservedTable
+from node.core.state.observed_state_watch import WatchedObservedTable
 from orca.errors import NotAvailableError
-from orca.model.allocation import Phase
+from orca.model.replicas.allocation import Phase
 from tests.support.node.latest_schema import Upgraded
 from tests.unit.consensus.state.test_volume_writers import BIND, NAMED, reserve, writer
 

@@ -5,8 +5,8 @@ from msgspec.structs import replace
 
 from consensus.state.commands import ConfirmVolume
 from node.app_data.volumes.rename_warnings import rename_warnings
-from orca.model.spec import MountSpec, ServiceMode
-from orca.model.storage import image_volume_name
+from orca.model.spec.service import MountSpec, ServiceMode
+from orca.model.volumes.storage import image_volume_name
 from tests.support.consensus.desired_state import make_spec
 from tests.support.node.latest_schema import Upgraded
 from tests.unit.node.app_data.volumes.cluster import stateful

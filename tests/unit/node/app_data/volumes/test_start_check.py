@@ -6,16 +6,16 @@ import pytest
 from msgspec.structs import replace
 
 from consensus.state.commands import AcceptEmptyVolumes, ConfirmVolume, Reservation, ReserveVolumes
-from consensus.state.failover_records import FailoverGroup
 from consensus.state.handlers.failover import put_failover_group
-from consensus.state.transfer_records import VolumeRef
+from consensus.state.records.failover import FailoverGroup
+from consensus.state.records.volume_transfers import VolumeRef
 from node.app_data.volumes.mounts import Mounts
 from node.runtime.bind_source_inspection import inspect_path
 from node.runtime.wasm.volume_backup import WasmVolumeData
 from orca.errors import NotAvailableError
-from orca.model.failover import FailoverSpec
-from orca.model.spec import MountSpec, RuntimeKind
-from orca.model.storage import volumes_of
+from orca.model.failover.settings import FailoverSpec
+from orca.model.spec.service import MountSpec, RuntimeKind
+from orca.model.volumes.storage import volumes_of
 from tests.support.consensus.desired_state import make_spec
 from tests.unit.node.app_data.volumes.cluster import Cluster, bind
 

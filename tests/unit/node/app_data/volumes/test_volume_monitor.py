@@ -10,7 +10,7 @@ from consensus.state.commands import AdmitNode, ConfirmVolume, ReportMissingVolu
 from node.app_data.backups.restore_locks import RestoreLocks
 from node.app_data.volumes.volume_monitor import VolumeMonitor
 from node.runtime.bind_source_inspection import inspect_path
-from orca.model.spec import RuntimeKind
+from orca.model.spec.service import RuntimeKind
 from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.scheduler.fake_world import make_node
 from tests.unit.node.app_data.volumes.cluster import Cluster, bind

@@ -7,9 +7,9 @@ import structlog
 from gossip.effects import LogMessage, MessageLevel
 from node.cluster.membership.peer_facts import PeerFacts
 from node.cluster.membership.service import Membership
-from node.core.clock_and_ids import SystemClock, SystemIds
-from node.core.logging import configure_logging
-from node.core.observed_state import ObservedTable
+from node.core.clock.real_clock import SystemClock, SystemIds
+from node.core.monitoring.logging import configure_logging
+from node.core.state.observed_state import ObservedTable
 from node.store.data_directory import DataDirectory
 from node.store.lmdb_environment import Environment
 from node.store.node_identity import start_identity

@@ -5,7 +5,7 @@ import pytest
 from node.cluster.membership.nodes_from_gossip import cluster_nodes
 from node.cluster.membership.tags import CLUSTER_TAG
 from orca.model.ids import NodeId
-from orca.model.member_view import MemberState, MemberView
+from orca.model.nodes.members import MemberState, MemberView
 
 
 def member(

@@ -5,7 +5,7 @@ import msgspec
 from gossip.facts import FactLearned
 from gossip.facts.config import VALUE_BYTES_MAX
 from node.cluster.membership.peer_facts import BLOCKED_KEY, RATES_KEY, PeerFacts, encode_blocked
-from node.core.observed_state import ObservedTable
+from node.core.state.observed_state import ObservedTable
 from orca.model.ids import NodeId
 
 

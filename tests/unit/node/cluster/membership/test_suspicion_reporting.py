@@ -5,8 +5,8 @@ import pytest
 
 from node.cluster.membership.suspicion_reporting import LASTING_MS, SuspicionFilter
 from node.monitoring.timeseries.thresholds import ThresholdMonitor
-from orca.model.alert import AlertRule, AlertState
-from orca.model.member_view import MemberState, MemberView
+from orca.model.alerts.views import AlertRule, AlertState
+from orca.model.nodes.members import MemberState, MemberView
 from orca.model.units import Instant
 from tests.unit.node.alerts.test_metric_rules import Measured
 from tests.unit.node.alerts.test_rule_engine import History, K

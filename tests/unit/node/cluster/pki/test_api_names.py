@@ -4,7 +4,7 @@ from consensus.state.cluster import ClusterState, NodeRecord
 from node.cluster.pki.api_names import permitted_names, valid_names
 from node.cluster.pki.cluster_ca import CSR_BYTES_MAX, make_request
 from node.cluster.pki.local_key_store import make_keys
-from orca.model.node import NodeAddresses
+from orca.model.nodes.facts import NodeAddresses
 
 
 def test_names_are_canonical_and_wildcards_and_junk_are_dropped():

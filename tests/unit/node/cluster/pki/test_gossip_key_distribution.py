@@ -14,7 +14,7 @@ from node.cluster.membership.keyring import GossipKeyring
 from node.cluster.pki.gossip_key_distribution import GossipKeyController
 from node.cluster.pki.local_key_store import OwnTrust
 from node.cluster.pki.messages import GossipKeys
-from node.core.proposer import raise_if_rejected
+from node.core.state.proposer import raise_if_rejected
 from orca.config import GossipSection
 from orca.errors import ConflictError, NotAvailableError
 from orca.model.ids import NodeId

@@ -26,10 +26,10 @@ from orca.errors import (
     OrcaError,
     ProposalLostError,
 )
+from orca.model.access.join_token import JoinToken
+from orca.model.access.roles_and_ca_states import NodeRole
 from orca.model.ids import NodeId, RequestId
-from orca.model.join_token import JoinToken
-from orca.model.node import NodeAddresses
-from orca.model.roles_and_ca_states import NodeRole
+from orca.model.nodes.facts import NodeAddresses
 from tests.support.node.cluster.pki.cluster import CLUSTER, HOUR_MS, Member, SetClock, order
 
 ADDRESSES = NodeAddresses(mesh="127.0.0.1:6999", gossip="127.0.0.1:7999")

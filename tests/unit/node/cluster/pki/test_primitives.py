@@ -14,9 +14,9 @@ from node.cluster.pki.join_throttle import ADDRESS_BURST, ADDRESSES_MAX, TOTAL_B
 from node.cluster.pki.renewal_policy import Lifetime, due_at_ms, renew_at_ms, retry_s
 from node.cluster.pki.rotation_policy import ca_rotation_of, is_wrapper, wrappings_due
 from orca.errors import StoreCorruptError
+from orca.model.access.join_token import JoinToken, encode_random, parse_join_token, short_fingerprint
+from orca.model.access.roles_and_ca_states import NodeRole
 from orca.model.ids import ClusterId, NodeId
-from orca.model.join_token import JoinToken, encode_random, parse_join_token, short_fingerprint
-from orca.model.roles_and_ca_states import NodeRole
 from orca.model.units import Instant, WallMs
 from tests.support.consensus.desired_state import Cluster
 from tests.support.consensus.state.command_builders import admit, done, make_join_token, redeem

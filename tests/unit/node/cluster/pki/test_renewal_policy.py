@@ -11,7 +11,7 @@ from consensus.driver import ReplicaDriver
 from node.cluster.pki.certificate_and_key_rotation import PkiController
 from node.cluster.pki.cluster_ca import CERTIFICATE_MS, fingerprint_of
 from node.cluster.pki.local_key_store import KeyStore, make_keys
-from node.core.wakeup import Wakeup
+from node.core.tasks.wakeup import Wakeup
 from node.store.data_directory import DataDirectory
 from node.store.lmdb_environment import Environment
 from orca.errors import ForbiddenError

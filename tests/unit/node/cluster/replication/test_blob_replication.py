@@ -6,7 +6,7 @@ import trio
 from node.cluster.replication.blob_holders import held_blobs, ranked_holders
 from node.cluster.replication.blob_replication import BlobReplication
 from orca.errors import NotAvailableError, StoreFullError
-from orca.model.spec import FileSpec, MountKind, MountSpec
+from orca.model.spec.service import FileSpec, MountKind, MountSpec
 from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.scheduler.fake_world import make_node
 from tests.support.node.latest_schema import Upgraded

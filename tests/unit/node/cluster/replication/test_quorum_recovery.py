@@ -8,11 +8,11 @@ import pytest
 import trio
 
 from consensus.state.cluster import ClusterState
-from consensus.state.records import AuditRecord
+from consensus.state.records.access import AuditRecord
 from node.cluster.replication.quorum_recovery import QuorumRecovery
-from node.core.supervisor import supervise
-from node.core.wakeup import Wakeup
-from orca.model.event import EventKind, Severity
+from node.core.tasks.supervisor import supervise
+from node.core.tasks.wakeup import Wakeup
+from orca.model.events import EventKind, Severity
 from tests.unit.consensus.raft.machine_harness import Bench
 
 

@@ -10,11 +10,11 @@ import trio.testing
 from consensus.raft import Message, encode_message
 from consensus.raft.messages import Heartbeat
 from node.cluster.replication.raft_transport import RaftTransport
+from node.core.network.framing import encode_frame
 from node.mesh.driver import Mesh
 from node.mesh.session import Consumed, Event, StreamId
 from node.mesh.streams import MeshStream
 from orca.errors import NodeUnreachableError, PeerProtocolError
-from orca.framing import encode_frame
 from orca.model.ids import LogIndex, NodeId, Term
 from tests.support.node.mesh.credentials import TrustedCluster
 

@@ -6,7 +6,7 @@ import trio
 from consensus.raft import epoch_number
 from consensus.subgroup import recovery_status
 from node.cluster.replication import quorum_recovery
-from orca.model.event import EventKind
+from orca.model.events import EventKind
 from orca.model.ids import NodeId
 from tests.unit.consensus.driver_group import Clock, group, until
 from tests.unit.node.cluster.replication.test_state_feed import Feeds

@@ -10,9 +10,9 @@ from consensus.state.cluster import NodeRecord
 from consensus.subgroup import Peer, RaftRole
 from node.cluster.membership.gossip_node_types import GossipNode
 from node.cluster.replication.voter_candidates import make_peers, seat_of
+from orca.model.access.roles_and_ca_states import NodeRole
 from orca.model.ids import LogIndex, NodeId
-from orca.model.member_view import MemberState
-from orca.model.roles_and_ca_states import NodeRole
+from orca.model.nodes.members import MemberState
 from orca.model.units import Instant, WallMs
 
 A, B, C = NodeId("n-a"), NodeId("n-b"), NodeId("n-c")

@@ -3,13 +3,13 @@
 from typing import Any
 
 from consensus.log_store_interface import Membership
-from consensus.state.records import NodeRecord
+from consensus.state.records.nodes import NodeRecord
 from consensus.subgroup import Peer, SubgroupConfig, next_change
 from node.cluster.membership.gossip_node_types import GossipNode
 from node.cluster.replication.voter_candidates import make_peers
+from orca.model.access.roles_and_ca_states import NodeRole
 from orca.model.ids import NodeId
-from orca.model.member_view import MemberState
-from orca.model.roles_and_ca_states import NodeRole
+from orca.model.nodes.members import MemberState
 from orca.model.units import WallMs
 
 ONE, TWO, THREE = NodeId("n-1"), NodeId("n-2"), NodeId("n-3")

@@ -11,12 +11,12 @@ from node.cluster.membership.gossip_node_types import GossipNode
 from node.cluster.replication.voter_controller import VoterController
 from node.cluster.replication.voter_policy import LEAVING_TTL_S
 from orca.errors import StoreCorruptError
-from orca.model.core_api_view import Observation
-from orca.model.event import EventKind, Severity
+from orca.model.events import EventKind, Severity
 from orca.model.ids import NodeId, StateRevision
-from orca.model.member_view import MemberState
-from orca.model.node import NodeFacts
-from orca.model.quorum_view import QuorumRole
+from orca.model.nodes.facts import NodeFacts
+from orca.model.nodes.members import MemberState
+from orca.model.nodes.quorum import QuorumRole
+from orca.model.observation import Observation
 from orca.model.units import WallMs
 from tests.support.consensus.scheduler.fake_world import make_node
 from tests.unit.consensus.driver_group import Clock, Peer, group, until

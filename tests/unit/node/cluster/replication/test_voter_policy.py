@@ -9,13 +9,13 @@ import trio.testing
 
 from consensus.driver import ReplicaDriver
 from consensus.log_store_interface import Membership
-from consensus.state.records import NodeRecord
+from consensus.state.records.nodes import NodeRecord
 from consensus.subgroup import SubgroupConfig
 from node.cluster.membership.gossip_node_types import GossipNode
 from node.cluster.replication.voter_controller import INTERVAL_S, SETTLED_S, VoterController
-from node.core.wakeup import Wakeup
+from node.core.tasks.wakeup import Wakeup
 from orca.model.ids import NodeId
-from orca.model.member_view import MemberState
+from orca.model.nodes.members import MemberState
 from orca.model.units import Instant, WallMs
 
 OWN, LIVING, DEAD = NodeId("n-a"), NodeId("n-b"), NodeId("n-c")

@@ -9,13 +9,13 @@ from consensus.driver import ReplicaDriver
 from consensus.state.commands import encode_command
 from node.cluster.secrets import SecretControl
 from node.cluster.secrets.key_rotation import KeyRotation
-from node.core.clock_and_ids import SystemClock
+from node.core.clock.real_clock import SystemClock
 from orca.errors import ConflictError, InvalidRequestError, NotAvailableError, NotFoundError, PayloadTooLargeError
-from orca.model.core_api_view import DeployRequest
+from orca.model.access.roles_and_ca_states import Author
+from orca.model.deploys.requests import DeployRequest
 from orca.model.ids import ProjectName, RequestId, SecretId
-from orca.model.roles_and_ca_states import Author
-from orca.model.secret_view import SetSecretsRequest
-from orca.model.secrets import SECRET_BYTES_MAX
+from orca.model.secrets.references import SECRET_BYTES_MAX
+from orca.model.secrets.views import SetSecretsRequest
 from tests.support.consensus.desired_state import make_spec
 from tests.support.node.cluster.secrets.vault import Group, OneKeyVault
 

@@ -11,10 +11,10 @@ from consensus.driver import ReplicaDriver
 from consensus.state.commands import DropDataKey, PutAuthority, ReencryptSecrets
 from node.cluster.secrets import SecretControl
 from node.cluster.secrets.key_rotation import ENTRIES_MAX, ExposedKeyRotator, KeyRotation
-from node.core.wakeup import Wakeup
+from node.core.tasks.wakeup import Wakeup
 from orca.errors import NotAvailableError, ProposalLostError
+from orca.model.access.roles_and_ca_states import Author
 from orca.model.ids import RequestId, SecretId
-from orca.model.roles_and_ca_states import Author
 from tests.support.consensus.desired_state import CountingIds
 from tests.support.node.cluster.pki.cluster import Member
 

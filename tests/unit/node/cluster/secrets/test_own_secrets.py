@@ -15,14 +15,14 @@ from consensus.state.commands import (
 )
 from node.cluster.secrets import SecretControl, SecretValues
 from node.cluster.secrets.own_secret_migration import OwnSecretMigration
-from node.core.proposer import Proposer
+from node.core.state.proposer import Proposer
 from node.monitoring.doctor.project_checks import project_findings
 from node.services.request_to_command import check_rollback, check_specs
 from orca.errors import ConflictError, InvalidRequestError, InvalidSpecError, NotAvailableError, NotFoundError
-from orca.model.ingress import IngressSpec, TlsSpec
-from orca.model.roles_and_ca_states import Author
-from orca.model.route_rules import RouteRules
-from orca.model.spec import FileSpec
+from orca.model.access.roles_and_ca_states import Author
+from orca.model.spec.ingress import IngressSpec, TlsSpec
+from orca.model.spec.route_rules import RouteRules
+from orca.model.spec.service import FileSpec
 from tests.support.consensus.desired_state import CountingIds, make_spec
 from tests.support.consensus.state.command_builders import done, refused
 from tests.support.node.cluster.secrets.vault import Group, OneKeyVault

@@ -6,19 +6,20 @@ import pytest
 from msgspec.structs import replace
 
 from consensus.state.commands import DeleteSecrets, DropDataKey, PutDataKey, PutServices, SpecEntry
-from consensus.state.handlers.revisions import REVISIONS_KEPT
-from consensus.state.secret_pins import allocation_pins
+from consensus.state.handlers.deploys.revisions import REVISIONS_KEPT
+from consensus.state.queries.secrets.pins import allocation_pins
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
 from node.cluster.secrets import SecretControl, SecretValues
 from node.cluster.secrets.key_rotation import KeyRotation
 from node.cluster.secrets.peer_rpc import SecretRequest, SecretSharing
 from node.services.request_to_command import outdated_secret_warnings, plan_services, rollback_command
-from orca.model.allocation import DesiredStatus
-from orca.model.core_api_view import ChangeAction, DeployRequest, RollbackRequest, RolloutState
-from orca.model.ingress import IngressSpec, TlsSpec
-from orca.model.job_derivation import ONE_OFF, job_of
-from orca.model.roles_and_ca_states import Author
-from orca.model.rollout_settings import JobSpec
+from orca.model.access.roles_and_ca_states import Author
+from orca.model.deploys.requests import ChangeAction, DeployRequest, RollbackRequest
+from orca.model.replicas.allocation import DesiredStatus
+from orca.model.services.views import RolloutState
+from orca.model.spec.ingress import IngressSpec, TlsSpec
+from orca.model.spec.job_derivation import ONE_OFF, job_of
+from orca.model.spec.rollout import JobSpec
 from tests.support.consensus.desired_state import make_spec, template
 from tests.support.node.latest_schema import Upgraded
 

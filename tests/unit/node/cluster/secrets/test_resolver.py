@@ -11,10 +11,10 @@ from node.cluster.secrets.peer_rpc import SECRETS_MAX, SecretRequest, SecretResp
 from node.cluster.secrets.resolver import WITHHELD
 from node.runtime.interface import Workload
 from orca.errors import ForbiddenError, NotAvailableError, StoreCorruptError
-from orca.model.allocation import Allocation, DesiredStatus
 from orca.model.ids import AllocationId, ClusterId, NodeId, ProjectName, SecretId, ServiceId, SpecRevision
-from orca.model.ingress import IngressSpec, TlsSpec
-from orca.model.spec import FileSpec, ServiceSpec
+from orca.model.replicas.allocation import Allocation, DesiredStatus
+from orca.model.spec.ingress import IngressSpec, TlsSpec
+from orca.model.spec.service import FileSpec, ServiceSpec
 from orca.model.units import WallMs
 from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.state.command_builders import done

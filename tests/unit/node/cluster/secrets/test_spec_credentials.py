@@ -8,8 +8,8 @@ from msgspec.structs import replace
 from consensus.state.cluster import ClusterState
 from node.cluster.secrets.spec_credentials import SpecCredentials
 from orca.errors import NotAvailableError
-from orca.model.core_api_view import DeployRequest
-from orca.model.image_pin import ImagePin, with_pin
+from orca.model.deploys.requests import DeployRequest
+from orca.model.images.pins import ImagePin, with_pin
 from tests.support.consensus.desired_state import make_spec
 
 

@@ -12,7 +12,7 @@ from consensus.state.commands import PutIngressAuthority
 from node.cluster.pki.cluster_ca import DAY_MS, encode_key, is_signed_by, load_certificate
 from node.cluster.pki.ingress_ca import make_ingress_authority
 from node.cluster.secrets.key_rotation import KeyRotation
-from node.core.wakeup import Wakeup
+from node.core.tasks.wakeup import Wakeup
 from node.ingress.certificates.controller import CertificateController
 from node.ingress.certificates.ingress_ca_domains import LOOPBACK, own_names, served_domains
 from node.ingress.certificates.signer import LeafSigner
@@ -20,11 +20,11 @@ from node.ingress.certificates.user_provided import UserCertificates
 from node.mesh.driver import Mesh
 from node.proxy.routing.sni_table import CertificateTable
 from orca.errors import NotAvailableError
-from orca.model.event import EventKind, Severity
+from orca.model.access.roles_and_ca_states import Author
+from orca.model.events import EventKind, Severity
 from orca.model.ids import NodeId, RequestId, SecretId, ServiceId
-from orca.model.node import NodeAddresses
-from orca.model.roles_and_ca_states import Author
-from orca.model.spec import RouteSpec
+from orca.model.nodes.facts import NodeAddresses
+from orca.model.spec.service import RouteSpec
 from orca.model.units import WallMs
 from tests.support.consensus.desired_state import CountingIds, make_spec
 from tests.support.consensus.state.command_builders import admit

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 from josepy import encode_b64jose
 
-from node.core.acme_challenge import ChallengeResponse, ChallengeType
+from node.core.ingress.acme_challenge import ChallengeResponse, ChallengeType
 from node.ingress.acme.driver import OrderRejectedError
 from node.ingress.certificates.dns_hook import DnsHook
 

@@ -9,12 +9,12 @@ from cryptography.hazmat.primitives.serialization import BestAvailableEncryption
 
 from consensus.state.cluster import ClusterState
 from node.cluster.pki.cluster_ca import lifetime_of
-from node.core.clock_and_ids import SystemClock
+from node.core.clock.real_clock import SystemClock
 from node.ingress.certificates.key_pair_validation import check_pairs, read_pair
 from orca.errors import InvalidRequestError, InvalidSpecError
 from orca.model.ids import SecretId
-from orca.model.ingress import IngressSpec, TlsSpec
-from orca.model.spec import RouteSpec
+from orca.model.spec.ingress import IngressSpec, TlsSpec
+from orca.model.spec.service import RouteSpec
 from orca.model.units import WallMs
 from tests.support.certificates import TestAuthority, pem_of_key
 from tests.support.consensus.desired_state import make_spec

@@ -11,7 +11,7 @@ from consensus.state.commands import (
     PutIssuer,
     SettleOrder,
 )
-from consensus.state.handlers.acme_orders import CLAIM_MS
+from consensus.state.handlers.ingress.acme_orders import CLAIM_MS
 from node.ingress.certificates.renewal_policy import (
     advice_on,
     due_domains,
@@ -21,9 +21,9 @@ from node.ingress.certificates.renewal_policy import (
     surplus_domains,
 )
 from orca.model.ids import NodeId, ServiceId
-from orca.model.ingress import IngressSpec
-from orca.model.secrets import certificate_secret
-from orca.model.spec import RouteSpec
+from orca.model.secrets.references import certificate_secret
+from orca.model.spec.ingress import IngressSpec
+from orca.model.spec.service import RouteSpec
 from orca.model.units import WallMs
 from tests.support.consensus.desired_state import Cluster, make_spec
 

@@ -7,12 +7,12 @@ import pytest
 
 from consensus.state.commands import EncryptedEntry, PutSecrets
 from node.cluster.pki.cluster_ca import DAY_MS
-from node.core.clock_and_ids import SystemClock
+from node.core.clock.real_clock import SystemClock
 from orca.errors import NotAvailableError
-from orca.model.event import EventKind, Severity
+from orca.model.events import EventKind, Severity
 from orca.model.ids import SecretId
-from orca.model.ingress import IngressSpec, TlsSpec
-from orca.model.spec import RouteSpec
+from orca.model.spec.ingress import IngressSpec, TlsSpec
+from orca.model.spec.service import RouteSpec
 from tests.support.certificates import TestAuthority
 from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.state.command_builders import done

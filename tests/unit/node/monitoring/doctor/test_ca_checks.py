@@ -4,12 +4,12 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from consensus.state.cluster import ClusterState
-from consensus.state.records import AuthorityRecord
+from consensus.state.records.access import AuthorityRecord
 from node.cluster.pki.ca_expiry import CaEnds, ca_ends
 from node.cluster.pki.cluster_ca import AUTHORITY_MS, DAY_MS, encode_key, make_authority
 from node.monitoring.doctor.ca_checks import ca_findings
-from orca.model.event import Severity
-from orca.model.roles_and_ca_states import AuthorityState
+from orca.model.access.roles_and_ca_states import AuthorityState
+from orca.model.events import Severity
 
 CREATED_MS = 1_800_000_000_000
 

@@ -6,8 +6,9 @@ import msgspec
 import pytest
 
 from node.monitoring.doctor.checks import fault_tolerance, find_problems
-from orca.model.container_engine import ContainerEngine
-from orca.model.doctor import (
+from orca.model.events import Severity
+from orca.model.ids import NodeId
+from orca.model.monitoring.doctor import (
     DiskView,
     Finding,
     HostReport,
@@ -21,11 +22,10 @@ from orca.model.doctor import (
     PathView,
     TunnelReport,
 )
-from orca.model.event import Severity
-from orca.model.firewall import Firewall
-from orca.model.ids import NodeId
-from orca.model.node import RuntimeState
-from orca.model.spec import RuntimeKind
+from orca.model.network.firewall import Firewall
+from orca.model.nodes.container_engine import ContainerEngine
+from orca.model.nodes.facts import RuntimeState
+from orca.model.spec.service import RuntimeKind
 from orca.model.units import WallMs
 
 NOW, DAY_MS = WallMs(1_000_000_000_000), 86_400_000

@@ -7,8 +7,8 @@ from consensus.state.commands.leases import ExpireLeases
 from consensus.state.commands.notifications import SettleNotifications
 from node.monitoring.prometheus.command_counters import CommandCounters
 from orca.model.ids import ChannelName, LogIndex, NodeId, RequestId
-from orca.model.job_derivation import CRON_ACTOR
-from orca.model.spec import template_hash
+from orca.model.spec.job_derivation import CRON_ACTOR
+from orca.model.spec.service import template_hash
 from orca.model.units import WallMs
 from tests.support.consensus.desired_state import make_spec
 

@@ -5,8 +5,8 @@ from typing import Any
 from node.monitoring.timeseries.custom_alert_rules import CustomRules
 from node.monitoring.timeseries.series_names import NODE, read_subject, replica_subject
 from node.monitoring.timeseries.thresholds import Exceeded, Recovered, ThresholdMonitor
-from orca.model.custom_alert_rule import OwnRule
-from orca.model.event import Severity
+from orca.model.alerts.custom_rules import OwnRule
+from orca.model.events import Severity
 from orca.model.ids import AllocationId, ProjectName, ServiceId
 from orca.model.units import Instant
 

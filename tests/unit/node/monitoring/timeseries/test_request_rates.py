@@ -11,18 +11,18 @@ from gossip.facts import FactLearned
 from gossip.facts.config import VALUE_BYTES_MAX
 from node.alerts.rule_engine import evaluate
 from node.cluster.membership.peer_facts import TRAFFIC_KEY, PeerFacts
-from node.core.observed_state import ObservedTable
-from node.core.traffic_report import encode_traffic
+from node.core.monitoring.traffic_report import encode_traffic
+from node.core.state.observed_state import ObservedTable
 from node.monitoring.timeseries.recorder import MetricsCollector
 from node.monitoring.timeseries.request_rates import RequestRates
 from node.monitoring.timeseries.silent_failure_metrics import SilentFailures
 from node.monitoring.timeseries.thresholds import OpenCase
 from node.monitoring.timeseries.traffic_context import TrafficContext
 from node.proxy.request_metrics import RequestMetrics
-from orca.model.alert import AlertState
-from orca.model.core_api_view import RolloutState
-from orca.model.custom_alert_rule import OwnRule
-from orca.model.event import EventKind, NodeEvent, Severity
+from orca.model.alerts.custom_rules import OwnRule
+from orca.model.alerts.views import AlertState
+from orca.model.events import EventKind, NodeEvent, Severity
+from orca.model.services.views import RolloutState
 from tests.support.node.api.fake_node import spec
 
 WEB = "default/web"

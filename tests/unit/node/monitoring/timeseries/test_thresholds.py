@@ -14,7 +14,7 @@ from node.monitoring.timeseries.series_names import (
 )
 from node.monitoring.timeseries.thresholds import GONE_S, Exceeded, Recovered, ThresholdMonitor, threshold_message
 from node.proxy.request_metrics import RequestMetrics
-from orca.model.event import Severity
+from orca.model.events import Severity
 from orca.model.ids import AllocationId, ServiceId
 from orca.model.units import Instant
 

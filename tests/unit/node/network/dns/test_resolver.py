@@ -4,16 +4,16 @@ import msgspec
 from msgspec.structs import replace
 
 from consensus.state.commands.base import SCHEMA
-from consensus.state.preview_records import PreviewRecord
+from consensus.state.records.previews import PreviewRecord
 from node.network.dns.names import parse_name, search_domain
 from node.network.dns.resolver import Resolver, Unresolved
 from node.network.dns.snapshot import DnsSnapshot
 from node.network.dns.snapshot_builder import SnapshotBuilder
 from node.runtime.network_attachment_types import Attachment
-from orca.model.allocation import Phase
-from orca.model.connectivity import with_network
 from orca.model.ids import ProjectName
-from orca.model.spec import ServiceMode
+from orca.model.replicas.allocation import Phase
+from orca.model.spec.connectivity import with_network
+from orca.model.spec.service import ServiceMode
 from tests.support.consensus.desired_state import make_spec
 from tests.unit.node.network.test_service_directory import HERE, Seen
 

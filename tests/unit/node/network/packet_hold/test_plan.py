@@ -6,18 +6,18 @@ from ipaddress import ip_network
 import pytest
 from msgspec.structs import replace
 
-from node.core.observed_state import ObservedTable
+from node.core.state.observed_state import ObservedTable
 from node.network.address_leases import Lease
 from node.network.packet_hold.plan import Host, Planner
 from node.network.packet_hold.policy import Exemptions, sender_of
 from node.network.service_directory import Directory
 from node.runtime.network_attachment_types import Neighbour
-from orca.model.allocation import DesiredStatus
-from orca.model.failover import FailoverSpec
-from orca.model.ingress import IngressSpec
-from orca.model.network_options import NetworkDefinition, NetworkOptions
-from orca.model.route_rules import RouteRules
-from orca.model.spec import PortSpec, Protocol, ServiceMode
+from orca.model.failover.settings import FailoverSpec
+from orca.model.replicas.allocation import DesiredStatus
+from orca.model.spec.ingress import IngressSpec
+from orca.model.spec.network_options import NetworkDefinition, NetworkOptions
+from orca.model.spec.route_rules import RouteRules
+from orca.model.spec.service import PortSpec, Protocol, ServiceMode
 from orca.model.updates.progress import UpdatePhase
 from tests.support.consensus.scheduler.failover_world import FailoverWorld, app
 from tests.support.consensus.update_records import put_update

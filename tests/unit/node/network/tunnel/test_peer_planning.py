@@ -4,10 +4,10 @@ from ipaddress import IPv4Network
 
 import pytest
 
-from consensus.state.records import NodeRecord, TunnelEndpoint
+from consensus.state.records.nodes import NodeRecord, TunnelEndpoint
 from node.network.tunnel.peer_planning import is_remote, plan_peers
 from orca.model.ids import NodeId
-from orca.model.node import NodeAddresses, Transport
+from orca.model.nodes.facts import NodeAddresses, Transport
 from orca.model.units import WallMs
 
 OWN = TunnelEndpoint(transport=Transport.VXLAN, host="192.0.2.1", port=6882)

@@ -17,9 +17,9 @@ from node.runtime.gpu.driver import GpuWatch, find_nvml
 from node.runtime.gpu.fault_messages import fault_message
 from node.runtime.gpu.nvml import GpuFault, GpuSession, _address
 from node.runtime.interface import Workload
-from orca.model.event import EventKind, Severity
-from orca.model.gpu import GpuFacts
+from orca.model.events import EventKind, Severity
 from orca.model.ids import AllocationId, ClusterId, NodeId, ServiceId, SpecRevision
+from orca.model.spec.gpu import GpuFacts
 from tests.support.consensus.desired_state import make_spec
 from tests.unit.node.runtime.gpu.replay import Replay
 

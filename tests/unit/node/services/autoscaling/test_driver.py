@@ -9,11 +9,11 @@ from node.api.query_param_types import SeriesOf
 from node.services.autoscaling.driver import INTERVAL_S, Autoscaler
 from node.services.autoscaling.load_metrics import IN_USE, loads_of
 from node.services.autoscaling.scale_from_zero import ServiceWaker
-from orca.model.core_api_view import RolloutState
 from orca.model.ids import AllocationId, NodeId, ServiceId
-from orca.model.scaling import ScaleSpec
-from orca.model.spec import Resources, RouteSpec
-from orca.model.timeseries import SeriesPoint, SeriesReply, SeriesView
+from orca.model.monitoring.timeseries import SeriesPoint, SeriesReply, SeriesView
+from orca.model.services.views import RolloutState
+from orca.model.spec.scaling import ScaleSpec
+from orca.model.spec.service import Resources, RouteSpec
 from orca.model.units import MilliCpu
 from tests.support.consensus.desired_state import make_spec
 from tests.support.node.scheduling import Admitted

@@ -7,11 +7,11 @@ import pytest
 
 from node.services.cron.event_trigger_queue import WAITING_MAX, EventQueue, next_run
 from node.services.cron.schedule_policy import GRACE_MS, RUNS_KEPT, Decision, orphans, request_of
-from orca.model.allocation import AllocationStatus
-from orca.model.event import EventKind, NodeEvent
+from orca.model.events import EventKind, NodeEvent
 from orca.model.ids import AllocationId, LogIndex, NodeId, ServiceId
-from orca.model.job_derivation import EVENT_VARIABLE, EVENTS_DROPPED_VARIABLE, SCHEDULED
-from orca.model.spec import OverlapPolicy, ScheduleSpec
+from orca.model.replicas.allocation import AllocationStatus
+from orca.model.spec.job_derivation import EVENT_VARIABLE, EVENTS_DROPPED_VARIABLE, SCHEDULED
+from orca.model.spec.service import OverlapPolicy, ScheduleSpec
 from orca.model.units import WallMs
 from tests.support.consensus.desired_state import Cluster, make_spec
 

@@ -6,10 +6,10 @@ import pytest
 
 from node.services.cron.schedule_policy import decide, timed_out_runs
 from orca.commands.run_one_off import RunOptions, run_of
-from orca.model.allocation import Phase
-from orca.model.job_derivation import SCHEDULED, job_of
-from orca.model.rollout_settings import JobSpec
-from orca.model.spec import OverlapPolicy, ScheduleSpec
+from orca.model.replicas.allocation import Phase
+from orca.model.spec.job_derivation import SCHEDULED, job_of
+from orca.model.spec.rollout import JobSpec
+from orca.model.spec.service import OverlapPolicy, ScheduleSpec
 from orca.specs.cron_schedule import event_run_name, run_name
 from tests.support.consensus.desired_state import make_spec
 from tests.support.node.latest_schema import Upgraded

@@ -5,10 +5,10 @@ from datetime import UTC, datetime
 import pytest
 
 from node.services.cron.schedule_policy import GRACE_MS, RUNS_KEPT, Decision, decide, orphans, wakes_at_ms
-from orca.model.allocation import AllocationStatus
 from orca.model.ids import AllocationId, ServiceId
-from orca.model.job_derivation import SCHEDULED
-from orca.model.spec import MissedRun, OverlapPolicy, ScheduleSpec
+from orca.model.replicas.allocation import AllocationStatus
+from orca.model.spec.job_derivation import SCHEDULED
+from orca.model.spec.service import MissedRun, OverlapPolicy, ScheduleSpec
 from orca.model.units import WallMs
 from tests.support.consensus.desired_state import Cluster, make_spec
 

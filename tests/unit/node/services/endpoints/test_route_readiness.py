@@ -9,12 +9,13 @@ from orca.commands.progress import ignore
 from orca.commands.rollout_tracker import Goal, GoalKind
 from orca.commands.rollout_waiter import wait_for
 from orca.errors import InvalidRequestError
-from orca.model.allocation import DesiredStatus, Phase
-from orca.model.core_api_view import AllocationView, DeployRequest, RolloutState
+from orca.model.access.roles_and_ca_states import Author
+from orca.model.deploys.requests import DeployRequest
 from orca.model.ids import AllocationId, ServiceId, SpecRevision
-from orca.model.member_view import MemberState
-from orca.model.roles_and_ca_states import Author
-from orca.model.spec import RuntimeKind
+from orca.model.nodes.members import MemberState
+from orca.model.replicas.allocation import DesiredStatus, Phase
+from orca.model.services.views import AllocationView, RolloutState
+from orca.model.spec.service import RuntimeKind
 from tests.support.node.api.fake_node import NODE, REPLICA, WEB, spec
 from tests.unit.node.api.test_peer_client import OTHER, REMOTE_ID, Pair
 

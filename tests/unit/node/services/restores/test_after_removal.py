@@ -10,8 +10,8 @@ from node.app_data.history.snapshot_restore import pool_work
 from node.app_data.restores.repository_driver import next_work
 from orca.cli.output.failover import summary_line
 from orca.errors import NotFoundError
-from orca.model.allocation import Phase
-from orca.model.restore import RestorePhase, SourceKind
+from orca.model.replicas.allocation import Phase
+from orca.model.restores.views import RestorePhase, SourceKind
 from tests.support.consensus.scheduler.failover_world import app
 from tests.support.node.restores import RestoreWorld
 from tests.unit.node.services.restores.test_restores import OLD, deploy, web

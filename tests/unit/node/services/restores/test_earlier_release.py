@@ -5,13 +5,13 @@ from msgspec.structs import replace
 
 from consensus.state.commands import DeleteSecrets, EncryptedEntry, PutDataKey, PutSecrets, RemoveService, StopService
 from consensus.state.commands.services_and_plans import RollbackProject
-from consensus.state.secret_pins import allocation_pins
+from consensus.state.queries.secrets.pins import allocation_pins
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
-from node.core.service_lookup import referenced_blobs, retained_specs
+from node.core.services.lookup import referenced_blobs, retained_specs
 from orca.errors import ConflictError, NotFoundError, OrcaError
-from orca.model.allocation import DesiredStatus
-from orca.model.restore import UNDO_MS
-from orca.model.spec import FileSpec, MountKind, MountSpec, RouteSpec
+from orca.model.replicas.allocation import DesiredStatus
+from orca.model.restores.views import UNDO_MS
+from orca.model.spec.service import FileSpec, MountKind, MountSpec, RouteSpec
 from tests.support.consensus.scheduler.failover_world import app
 from tests.support.node.restores import RestoreWorld
 from tests.unit.node.services.restores.test_restored_code import mounts

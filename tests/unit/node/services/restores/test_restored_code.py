@@ -4,10 +4,10 @@ import pytest
 from msgspec.structs import replace
 
 from consensus.state.commands import StopService
-from orca.model.allocation import DesiredStatus, Phase
-from orca.model.rollout_settings import DeploySpec, JobSpec
-from orca.model.spec import DependencyCondition, DependencySpec, MountSpec, RestartPolicy, RestartSpec
-from orca.model.volume_backup_setting import SavingSpec
+from orca.model.replicas.allocation import DesiredStatus, Phase
+from orca.model.spec.rollout import DeploySpec, JobSpec
+from orca.model.spec.service import DependencyCondition, DependencySpec, MountSpec, RestartPolicy, RestartSpec
+from orca.model.spec.volume_backup import SavingSpec
 from tests.support.consensus.scheduler.failover_world import app
 from tests.support.node.restores import RestoreWorld
 from tests.unit.node.services.restores.test_restores import NEW, OLD, deploy, released, web

@@ -7,18 +7,18 @@ from consensus.state.commands import RemoveService, RestartService, ScaleService
 from consensus.state.commands.backups import SetBackupRepository
 from consensus.state.commands.restores import CancelRestore, ForgetReplacedData
 from consensus.state.commands.services_and_plans import RemoveServices
-from consensus.state.handlers.restores import abandon_restores
-from consensus.state.repository_records import RepositorySettings
+from consensus.state.handlers.restores.phases import abandon_restores
+from consensus.state.records.backup_repository import RepositorySettings
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
 from node.app_data.history.snapshot_restore import pool_work
 from node.app_data.restores.events import RestoreEvents
 from node.app_data.restores.repository_driver import next_work
-from orca.cli.data.restore_output import failure_of
+from orca.cli.data.restores.output import failure_of
 from orca.errors import ConflictError, InvalidRequestError, NotAvailableError, NotFoundError
-from orca.model.allocation import Phase
-from orca.model.restore import UNDO_MS, RestorePhase, SourceKind
-from orca.model.rollout_settings import DeploySpec, JobSpec
-from orca.model.spec import RestartPolicy, RestartSpec
+from orca.model.replicas.allocation import Phase
+from orca.model.restores.views import UNDO_MS, RestorePhase, SourceKind
+from orca.model.spec.rollout import DeploySpec, JobSpec
+from orca.model.spec.service import RestartPolicy, RestartSpec
 from tests.support.consensus.scheduler.failover_world import app
 from tests.support.node.restores import KEPT, RestoreWorld
 

@@ -7,7 +7,7 @@ import trio
 from msgspec.structs import replace
 
 from node.app_data.history.stopping_replicas import SLACK_S, wait_for_stopping_replicas
-from orca.model.allocation import Phase
+from orca.model.replicas.allocation import Phase
 from tests.support.consensus.scheduler.failover_world import app
 from tests.support.node.restores import RestoreWorld
 

@@ -3,9 +3,9 @@
 import pytest
 
 from consensus.state.commands.backups import SetBackupRepository
-from consensus.state.repository_records import RepositorySettings
+from consensus.state.records.backup_repository import RepositorySettings
 from orca.errors import ConflictError, InvalidRequestError, NotFoundError
-from orca.model.restore import SourceKind
+from orca.model.restores.views import SourceKind
 from tests.support.consensus.scheduler.failover_world import app
 from tests.support.node.restores import RestoreWorld
 

@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from node.services.updates import comparison
 from node.services.updates.postgres_images import postgres_refusals, postgres_warnings
-from orca.model.spec import MountSpec, RouteSpec
+from orca.model.spec.service import MountSpec, RouteSpec
 from orca.model.updates.findings import DatabaseFinding, Findings, PageFinding
 from tests.support.consensus.scheduler.failover_world import FailoverWorld, app
 

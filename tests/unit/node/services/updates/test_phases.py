@@ -3,23 +3,23 @@
 import pytest
 from msgspec.structs import replace
 
-from consensus.state.backup_queries import needed_sources
 from consensus.state.commands import AcquireLock
 from consensus.state.commands.failover import SwitchProject
 from consensus.state.commands.following import SkipImages
 from consensus.state.commands.restores import CancelRestore
-from consensus.state.handlers.updates import abandon_updates
+from consensus.state.handlers.updates.phases import abandon_updates
+from consensus.state.queries.backups import needed_sources
+from consensus.state.queries.restores.undone_releases import UndoneReleases
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
-from consensus.state.undone_releases import UndoneReleases
 from node.app_data.history.snapshot_restore import pool_work
 from node.services.updates.policy import REHEARSAL_S_MAX, Action, Step, downtime_problem, may_retry
 from node.services.updates.progress import queued_view
 from orca.errors import ConflictError, InvalidRequestError, NotAvailableError
-from orca.model.allocation import Phase
-from orca.model.failover import SnapshotId
-from orca.model.restore import RestorePhase
-from orca.model.rollout_settings import DeployStrategy
-from orca.model.spec import DependencySpec, MountKind, MountSpec
+from orca.model.failover.reports import SnapshotId
+from orca.model.replicas.allocation import Phase
+from orca.model.restores.views import RestorePhase
+from orca.model.spec.rollout import DeployStrategy
+from orca.model.spec.service import DependencySpec, MountKind, MountSpec
 from orca.model.updates.progress import UpdatePhase
 from tests.support.consensus.scheduler.failover_world import app
 from tests.support.node.restores import KEPT

@@ -1,6 +1,6 @@
 """Disconnect policy: the replicas that a partitioned node must stop or may start."""
 
-from node.core.permit import Permit
+from node.core.services.permit import Permit
 from node.workloads.disconnect.policy import DisconnectPolicy, merge_permits
 from orca.model.ids import AllocationId, LeaseEpoch
 

@@ -15,7 +15,7 @@ from node.workloads.health.machine import (
     ProbeKind,
     StartupFailed,
 )
-from orca.model.spec import ProbeSpec, TcpCheck
+from orca.model.spec.service import ProbeSpec, TcpCheck
 from orca.model.units import Instant
 from tests.support.example_counts import examples
 

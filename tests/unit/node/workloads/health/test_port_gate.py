@@ -4,9 +4,9 @@ import pytest
 
 from node.workloads.health.machine import BecameReady, BecameUnready, HealthMonitor, PortGate, ProbeKind, StartPeriod
 from node.workloads.health.probe_selection import needs_new_probes, probes_of, with_port_gate
-from orca.model.healthcheck import Healthcheck
-from orca.model.ingress import IngressSpec, RelayedPort
-from orca.model.spec import ExecCheck, HttpCheck, PortSpec, ProbeSpec, RouteSpec, TcpCheck
+from orca.model.spec.healthcheck import Healthcheck
+from orca.model.spec.ingress import IngressSpec, RelayedPort
+from orca.model.spec.service import ExecCheck, HttpCheck, PortSpec, ProbeSpec, RouteSpec, TcpCheck
 from tests.support.consensus.desired_state import make_spec
 from tests.unit.consensus.scheduler.three_nodes import ThreeNodes, volumes
 

@@ -8,13 +8,13 @@ import trio
 from trio.testing import MockClock
 
 from node.runtime.interface import ExecRequest, LogStream
-from node.runtime.pause_gate import PauseGate
+from node.runtime.pause_lock import PauseGate
 from node.workloads.health.machine import BecameReady, BecameUnready, HealthTransition, LivenessFailed
 from node.workloads.health.probe_runner import CheckResult, ExecOutcome, HealthDriver, ProbeSet, exec_through, run_check
 from orca.errors import InstanceNotFoundError
-from orca.model.allocation import Endpoint
 from orca.model.ids import AllocationId
-from orca.model.spec import ExecCheck, HealthCheck, ProbeSpec, Protocol, TcpCheck
+from orca.model.replicas.allocation import Endpoint
+from orca.model.spec.service import ExecCheck, HealthCheck, ProbeSpec, Protocol, TcpCheck
 from orca.model.units import Instant, WallMs
 
 ALLOCATION = AllocationId("a23456723456")

@@ -6,9 +6,9 @@ from msgspec.structs import replace
 from node.runtime.image_identity import declared_healthcheck
 from node.workloads.health.machine import BecameReady, BecameUnready, HealthMonitor, LivenessFailed, ProbeKind
 from node.workloads.health.probe_selection import ProbeSet, on_new_volumes, probes_of
-from orca.model.core_api_view import RolloutState
-from orca.model.healthcheck import Healthcheck
-from orca.model.spec import ExecCheck, MountSpec, ProbeSpec, TcpCheck
+from orca.model.services.views import RolloutState
+from orca.model.spec.healthcheck import Healthcheck
+from orca.model.spec.service import ExecCheck, MountSpec, ProbeSpec, TcpCheck
 from tests.support.consensus.desired_state import Cluster, make_spec
 from tests.unit.node.workloads.health.test_machine import START, play
 

@@ -7,7 +7,7 @@ import trio
 
 from node.workloads.images.peer_rpc import RESPONSE_S, FindImage, ImagePeers, Response
 from node.workloads.images.pin_policy import Candidate, Evidence
-from orca.model.image_pin import ImagePin
+from orca.model.images.pins import ImagePin
 
 PIN = ImagePin(digest="sha256:" + "a" * 64)
 MATCH = Candidate(pin=PIN, evidence=Evidence.OWN_TAG)

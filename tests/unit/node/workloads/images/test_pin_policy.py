@@ -12,9 +12,9 @@ from node.workloads.images.pin_policy import (
     is_same_image,
     needs_registry_consent,
 )
-from orca.model.image_pin import ImagePin, with_pin
-from orca.model.image_reference import parse_reference
-from orca.model.spec import ImageOrigin
+from orca.model.images.pins import ImagePin, with_pin
+from orca.model.images.references import parse_reference
+from orca.model.spec.service import ImageOrigin
 from tests.support.consensus.desired_state import Cluster, make_spec
 
 RELEASED_EMPTY = "e32a262115ba1592c5bd0d296d0793e88353880404d5271b180ad424a458b1d7"

@@ -7,9 +7,9 @@ from node.cluster.secrets.peer_rpc import SecretRequest, authorize_peer
 from node.services.request_to_command import template_for
 from node.workloads.images.retention import may_fetch
 from orca.errors import ForbiddenError
-from orca.model.image_pin import ImagePin, pin_of, with_pin
-from orca.model.registry_credentials import login_secret
-from orca.model.spec import ImageOrigin, template_hash
+from orca.model.images.pins import ImagePin, pin_of, with_pin
+from orca.model.images.registry_credentials import login_secret
+from orca.model.spec.service import ImageOrigin, template_hash
 from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.scheduler.fake_world import World
 

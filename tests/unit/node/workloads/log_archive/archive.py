@@ -14,7 +14,7 @@ from node.workloads.log_archive.search import Search
 from node.workloads.log_archive.segments import Origin
 from node.workloads.log_archive.store import LogStore
 from orca.config import _LogsSection
-from orca.model.spec import RuntimeKind
+from orca.model.spec.service import RuntimeKind
 
 START_MS = 1_800_000_000_000
 MIB = 2**20

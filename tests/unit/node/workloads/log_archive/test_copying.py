@@ -6,7 +6,7 @@ from contextlib import aclosing
 
 import pytest
 
-from node.core.log_export_queue import ExportBatch, LogExportQueue
+from node.core.monitoring.log_export_queue import ExportBatch, LogExportQueue
 from node.runtime.interface import LogLine, LogStream
 from node.workloads.log_archive.api_tail import ApiTail
 from node.workloads.log_archive.blocks import Cursor, Loss

@@ -16,7 +16,7 @@ from node.workloads.log_archive.directory_watch import DirectoryWatch
 from node.workloads.log_archive.file_tail import FileTail
 from node.workloads.log_archive.recorder import COPY_S, POLL_S, WATCH_RETRY_S, LogRecorder
 from orca.errors import RuntimeFailedError
-from orca.model.spec import ContainerImage, LogSpec, RuntimeKind, ServiceSpec
+from orca.model.spec.service import ContainerImage, LogSpec, RuntimeKind, ServiceSpec
 from tests.support.fakes.runtime import FakeRuntime, Script
 
 REPLICA = "aaaa"

@@ -5,7 +5,7 @@ import trio
 
 from node.workloads.own_files.port_openings import POLL_S, PortOpenings
 from orca.errors import RuntimeFailedError
-from orca.model.listener import Listener
+from orca.model.replicas.listener import Listener
 
 WATCH_S = 10
 

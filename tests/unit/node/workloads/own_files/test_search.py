@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from consensus.scheduler.forecast import Forecast
 from consensus.verdict.views import views_with_protection
-from node.app_data.endpoints.switchover import switchover_plan
+from node.app_data.endpoints.failover import switchover_plan
 from node.monitoring.doctor.project_checks import stray_data_findings
 from node.runtime.docker.container.own_files import Listing, OwnFile, list_directory
 from node.store.data_directory import DataDirectory
@@ -16,9 +16,9 @@ from node.store.lmdb_environment import Environment
 from node.store.transaction import Database
 from node.workloads.own_files.search import FileSearch
 from node.workloads.own_files.survey import Start, end_of_start, survey_files
-from orca.model.allocation import AllocationStatus
-from orca.model.own_files import MOVED_BYTES_MAX
 from orca.model.postgres import SwitchoverRequest
+from orca.model.replicas.allocation import AllocationStatus
+from orca.model.replicas.own_files import MOVED_BYTES_MAX
 from tests.support.consensus.scheduler.failover_world import FailoverWorld
 from tests.unit.node.services.test_node_loss import about, predict
 

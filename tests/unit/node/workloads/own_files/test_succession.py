@@ -4,10 +4,10 @@ import pytest
 from msgspec.structs import replace
 
 from consensus.state.commands import RestartService
-from consensus.state.succession import restarted_template
+from consensus.state.queries.services.succession import restarted_template
 from node.workloads.own_files.policy import TAKEN_KEPT_MS, Fate, Parcel, fate_of, may_read, may_supply, nodes_to_ask
-from orca.model.allocation import DesiredStatus, Phase
-from orca.model.core_api_view import RolloutState
+from orca.model.replicas.allocation import DesiredStatus, Phase
+from orca.model.services.views import RolloutState
 from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.scheduler.fake_world import World, make_node
 

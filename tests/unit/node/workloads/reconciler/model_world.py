@@ -41,10 +41,10 @@ from node.workloads.reconciler.events_and_effects import (
 )
 from node.workloads.reconciler.machine import Reconciler
 from orca.config import ReconcilerConfig
-from orca.model.allocation import TERMINAL_PHASES, Allocation, AllocationStatus, DesiredStatus, Phase
 from orca.model.ids import AllocationId, LeaseEpoch, NodeId, ServiceId, ServiceName, SpecRevision
-from orca.model.node import RuntimeState
-from orca.model.spec import ContainerImage, RestartPolicy, RestartSpec, RuntimeKind, ServiceSpec
+from orca.model.nodes.facts import RuntimeState
+from orca.model.replicas.allocation import TERMINAL_PHASES, Allocation, AllocationStatus, DesiredStatus, Phase
+from orca.model.spec.service import ContainerImage, RestartPolicy, RestartSpec, RuntimeKind, ServiceSpec
 from orca.model.units import Instant, WallMs
 
 NODE = NodeId("n-1")

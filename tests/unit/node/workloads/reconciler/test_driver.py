@@ -24,8 +24,8 @@ from node.workloads.reconciler.events_and_effects import (
 from node.workloads.reconciler.machine import Reconciler
 from orca.config import ReconcilerConfig
 from orca.errors import ImageNotFoundError
-from orca.model.allocation import TERMINAL_PHASES, AllocationStatus, DesiredStatus, Phase
 from orca.model.ids import AllocationId, ClusterId, NodeId
+from orca.model.replicas.allocation import TERMINAL_PHASES, AllocationStatus, DesiredStatus, Phase
 from orca.model.units import Instant, WallMs
 from tests.support.fakes.runtime import WALL_START_MS, FakeRuntime, Script
 from tests.unit.node.workloads.reconciler.model_world import make_assignment

@@ -12,10 +12,10 @@ from node.workloads.reconciler.events_and_effects import (
     StartProbes,
 )
 from node.workloads.reconciler.replica_table import LONG_RUN_S, SHUTDOWN_WAIT_S
-from orca.model.allocation import Health, Phase
-from orca.model.healthcheck import Healthcheck
 from orca.model.ids import AllocationId
-from orca.model.spec import RestartSpec
+from orca.model.replicas.allocation import Health, Phase
+from orca.model.spec.healthcheck import Healthcheck
+from orca.model.spec.service import RestartSpec
 from tests.unit.node.workloads.reconciler.model_world import World, make_assignment
 
 A = AllocationId("a")

@@ -13,10 +13,10 @@ from node.workloads.reconciler.events_and_effects import (
     StatusChanged,
 )
 from orca.config import ReconcilerConfig
-from orca.model.allocation import Allocation, DesiredStatus, Phase
-from orca.model.event import EventKind, Severity
+from orca.model.events import EventKind, Severity
 from orca.model.ids import AllocationId
-from orca.model.spec import RestartPolicy
+from orca.model.replicas.allocation import Allocation, DesiredStatus, Phase
+from orca.model.spec.service import RestartPolicy
 from tests.unit.node.workloads.reconciler.model_world import KIND, Thing, World, make_assignment
 
 A = AllocationId("a")

@@ -10,9 +10,9 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition,
 
 from node.runtime.interface import InstanceState
 from node.workloads.reconciler.events_and_effects import Action, AssignmentsChanged, HealthVerdict, RuntimeReported
-from orca.model.allocation import TERMINAL_PHASES, DesiredStatus, Phase
 from orca.model.ids import AllocationId
-from orca.model.spec import RestartPolicy
+from orca.model.replicas.allocation import TERMINAL_PHASES, DesiredStatus, Phase
+from orca.model.spec.service import RestartPolicy
 from tests.support.example_counts import examples
 from tests.unit.node.workloads.reconciler.model_world import Thing, World, make_assignment
 

@@ -2,12 +2,12 @@
 
 import msgspec
 
-from node.core.permit import Permit
+from node.core.services.permit import Permit
 from node.runtime.interface import InstanceState
 from node.workloads.reconciler.events_and_effects import Action, Assignment, HealthVerdict
-from orca.model.allocation import DesiredStatus, Phase
 from orca.model.ids import AllocationId, LeaseEpoch
-from orca.model.spec import SingletonSpec
+from orca.model.replicas.allocation import DesiredStatus, Phase
+from orca.model.spec.service import SingletonSpec
 from tests.unit.node.workloads.reconciler.model_world import Thing, World, make_assignment
 
 A = AllocationId("a")

@@ -2,9 +2,9 @@
 
 from msgspec.structs import replace
 
-from node.core.permit import Permit
+from node.core.services.permit import Permit
 from node.runtime.interface import InstanceState
-from orca.model.allocation import Phase
+from orca.model.replicas.allocation import Phase
 from tests.unit.node.workloads.reconciler.model_world import World, make_assignment
 
 

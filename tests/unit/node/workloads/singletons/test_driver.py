@@ -10,7 +10,7 @@ import trio
 from node.workloads.singletons.driver import Singletons
 from node.workloads.singletons.watchdog_deadlines import Deadlines
 from orca.model.ids import NodeId
-from orca.model.spec import SingletonSpec
+from orca.model.spec.service import SingletonSpec
 from orca.model.units import Instant
 from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.scheduler.fake_world import make_node

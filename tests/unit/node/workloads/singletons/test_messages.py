@@ -14,7 +14,7 @@ from node.workloads.singletons.messages import (
 )
 from orca.errors import ForbiddenError, PeerProtocolError
 from orca.model.ids import AllocationId, LeaseEpoch, LeaseName, NodeId
-from orca.model.spec import SingletonSpec
+from orca.model.spec.service import SingletonSpec
 from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.scheduler.fake_world import World
 

@@ -3,11 +3,12 @@
 from typing import Any
 
 from orca.cli.top.snapshot import TopSnapshot
-from orca.model.alert import AlertRule, AlertState, AlertView, PossibleCause
-from orca.model.core_api_view import LogRecord, RolloutState
-from orca.model.event import EventKind, NodeEvent, Severity
+from orca.model.alerts.views import AlertRule, AlertState, AlertView, PossibleCause
+from orca.model.events import EventKind, NodeEvent, Severity
 from orca.model.ids import ServiceId
-from orca.model.member_view import MemberState, MemberView
+from orca.model.monitoring.views import LogRecord
+from orca.model.nodes.members import MemberState, MemberView
+from orca.model.services.views import RolloutState
 from orca.model.units import WallMs
 from tests.support.orca.commands.views import NODE, NOW_MS, allocation_view, example_services, service, status
 

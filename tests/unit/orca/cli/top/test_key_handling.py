@@ -15,7 +15,7 @@ from orca.cli.top.key_handling import (
 )
 from orca.cli.top.panes import Pane
 from orca.cli.top.snapshot import TopSnapshot
-from orca.model.node import NodeAvailability
+from orca.model.nodes.facts import NodeAvailability
 from tests.unit.orca.cli.top.snapshots import LOOP, WEB, alert, example_news
 
 

@@ -9,9 +9,9 @@ from orca.cli.output.text_layout import width_of
 from orca.cli.top.key_handling import ScreenState
 from orca.cli.top.screen_renderer import draw
 from orca.cli.top.snapshot import TopSnapshot, newest, trends_of
-from orca.model.gpu import GpuFacts
 from orca.model.ids import AllocationId, NodeId, ServiceId
-from orca.model.timeseries import SeriesPoint, SeriesReply, SeriesView
+from orca.model.monitoring.timeseries import SeriesPoint, SeriesReply, SeriesView
+from orca.model.spec.gpu import GpuFacts
 from orca.model.units import Bytes
 from tests.support.orca.commands.views import NODE, NOW_MS, OBSERVATION
 from tests.unit.orca.cli.top.snapshots import WEB, example_news, said

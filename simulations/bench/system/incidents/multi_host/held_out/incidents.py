@@ -3,7 +3,7 @@
 import os
 import subprocess
 
-from orca.model.alert import CauseKind
+from orca.model.alerts.views import CauseKind
 from simulations.bench.system.incidents.images import REPOSITORY
 from simulations.bench.system.incidents.multi_host.definition import Incident, on
 from simulations.bench.system.incidents.multi_host.held_out import apps

@@ -1,6 +1,6 @@
 """The multi-host incidents of the validation set."""
 
-from orca.model.alert import CauseKind
+from orca.model.alerts.views import CauseKind
 from simulations.bench.system.incidents.development.incidents import PROXY, cart, catalog, orders
 from simulations.bench.system.incidents.multi_host.definition import Incident, on
 from simulations.bench.system.incidents.multi_host.held_out.incidents import (

@@ -10,17 +10,17 @@ import trio.testing
 from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
-from consensus.state.volume_records import VolumeHome, VolumeLocation, VolumeRecord
+from consensus.state.records.volumes import VolumeHome, VolumeLocation, VolumeRecord
 from node.app_data.backups.restore_locks import RestoreLocks
 from node.app_data.volumes.transfer.local_volumes import LocalVolumes
 from node.app_data.volumes.transfer.sender import Sender
 from node.app_data.volumes.transfer.writer_pause import WriterPause
-from node.core.clock_and_ids import SystemClock
+from node.core.clock.real_clock import SystemClock
 from node.mesh.length_prefixed_stream import FrameStream
 from node.runtime.bind_source_inspection import inspect_path
 from node.runtime.wasm.volume_backup import WasmVolumeData
 from orca.errors import ConflictError, NodeUnreachableError
-from orca.model.spec import RuntimeKind
+from orca.model.spec.service import RuntimeKind
 from tests.support.node.standby import STANDBY
 
 

@@ -9,10 +9,10 @@ from msgspec.structs import replace
 
 from consensus.state.cluster import Outcome
 from consensus.state.commands.volume_transfers import FailMove, SwitchOwner
-from consensus.state.transfer_records import MoveRecord
+from consensus.state.records.volume_transfers import MoveRecord
 from node.app_data.volumes.transfer import changed_files
 from node.app_data.volumes.transfer.standby_jobs import StandbyJobs
-from orca.model.volume_view import MovePhase
+from orca.model.volumes.views import MovePhase
 from tests.process.node.app_data.volumes.transfer.pair import Pair, assert_same
 from tests.support.node.standby import STANDBY
 

@@ -11,14 +11,14 @@ from node.alerts.diagnosis.impact.assessment import by_impact, with_impact
 from node.alerts.diagnosis.impact.measurement import Traffic, measure
 from node.alerts.notifications.templates import describe
 from node.alerts.notifications.update_policy import ChannelKnowledge
-from node.core.open_alerts import with_alerts
+from node.core.alerts.open_alerts import with_alerts
 from node.monitoring.timeseries.request_rates import TrafficMetrics
 from node.monitoring.timeseries.traffic_windows import STEP_S
 from node.proxy.path_pattern import path_pattern, representative_path
 from node.proxy.request_metrics import FAILING_PATHS_MAX, RequestMetrics
 from orca.commands.ps import degraded_of
-from orca.model.alert import AlertImpact, AlertRule, AlertState, AlertView
-from orca.model.event import Severity
+from orca.model.alerts.views import AlertImpact, AlertRule, AlertState, AlertView
+from orca.model.events import Severity
 from tests.support.orca.commands.views import allocation_view, service
 from tests.unit.node.alerts.diagnosis.test_root_cause import service as observation
 

@@ -7,8 +7,8 @@ from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
 from node.app_data.volumes.transfer.events import TransferEvents
-from node.core.observed_state_watch import WatchedObservedTable
-from orca.model.event import EventKind
+from node.core.state.observed_state_watch import WatchedObservedTable
+from orca.model.events import EventKind
 from tests.support.node.standby import STANDBY
 
 

@@ -3,8 +3,8 @@
 import pytest
 
 from node.app_data.volumes.transfer.ownership_fence import OwnershipFence
-from node.core.permit import Permit
-from orca.model.spec import PlacementSpec
+from node.core.services.permit import Permit
+from orca.model.spec.service import PlacementSpec
 from tests.support.consensus.desired_state import make_spec
 from tests.unit.consensus.volume_cluster import A, VolumeCluster, database
 

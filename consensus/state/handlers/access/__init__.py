@@ -1,0 +1,1 @@
+"""Handle tokens, certificate authorities, single sign-on and webhooks."""

@@ -1,0 +1,1 @@
+"""Handle what users do about alerts, and the delivery of notifications."""

@@ -1,0 +1,1 @@
+"""Handle scheduled backups and the backup repository."""

@@ -1,0 +1,1 @@
+"""Handle domains, public addresses and the orders of public certificates."""

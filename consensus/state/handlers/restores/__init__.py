@@ -1,0 +1,1 @@
+"""Handle the restore of a whole project. Begin with `phases`."""

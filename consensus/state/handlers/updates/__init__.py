@@ -1,0 +1,1 @@
+"""Handle the update of a project. Begin with `phases`."""

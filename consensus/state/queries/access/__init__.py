@@ -1,0 +1,1 @@
+"""Queries about what a user, a webhook or a token that is limited to projects may do."""

@@ -1,0 +1,1 @@
+"""Queries about the projects whose volumes fail over."""

@@ -1,0 +1,1 @@
+"""Queries about the domains and ports on which projects receive traffic."""

@@ -1,0 +1,1 @@
+"""Queries about previews, and the confinement of their specs."""

@@ -1,0 +1,1 @@
+"""Queries about what a restore brings back, and what it leaves behind."""

@@ -1,0 +1,1 @@
+"""Queries about secrets and their versions."""

@@ -1,0 +1,1 @@
+"""Queries about updates, and about the tags that start them."""

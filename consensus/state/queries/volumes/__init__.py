@@ -1,0 +1,1 @@
+"""Queries about volumes: where they are, and which replicas share them."""

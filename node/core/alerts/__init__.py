@@ -1,0 +1,1 @@
+"""What the layers below `node.alerts` need of it."""

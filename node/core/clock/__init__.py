@@ -1,0 +1,1 @@
+"""A node's clocks, and the timing of its regular checks."""

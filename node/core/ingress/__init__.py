@@ -1,0 +1,1 @@
+"""What the ingress shares with the proxy, the API and monitoring."""

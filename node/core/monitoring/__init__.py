@@ -1,0 +1,1 @@
+"""What every layer records: events, log lines, spans and traffic."""

@@ -1,0 +1,1 @@
+"""Keep credentials out of what a node shows."""

@@ -1,0 +1,1 @@
+"""Questions about services that several features ask."""

@@ -1,0 +1,1 @@
+"""A node's view of the desired and the observed state, and its way to change the former."""

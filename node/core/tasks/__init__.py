@@ -1,0 +1,1 @@
+"""Run, wake and supervise tasks and processes."""

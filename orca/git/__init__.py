@@ -1,0 +1,1 @@
+"""Work with the installed git: checkouts, tracked files and the deploy of a commit."""

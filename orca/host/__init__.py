@@ -1,0 +1,1 @@
+"""Work with this host's files, child processes and certificate authorities."""

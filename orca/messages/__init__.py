@@ -1,0 +1,1 @@
+"""The messages that both a node and the command line show."""

@@ -1,0 +1,1 @@
+"""Access to the cluster: tokens, roles, certificate authorities, sessions and single sign-on."""

@@ -1,0 +1,1 @@
+"""Alerts: their rules, evidence, remedies, notifications and reports."""

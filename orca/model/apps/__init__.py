@@ -1,0 +1,1 @@
+"""What Orca knows about the software that users run: tested apps, and the settings that make their writes durable."""

@@ -1,0 +1,1 @@
+"""Backups: their settings, their metadata and the API bodies about them."""

@@ -1,0 +1,1 @@
+"""Deploys: their requests, plans, order and locks, and the ways in which git starts them."""

@@ -1,0 +1,1 @@
+"""Failover of a project's volumes. `consensus.failover` has the rules."""

@@ -1,0 +1,1 @@
+"""Images: their names, pins and builds, and the credentials of their registries."""

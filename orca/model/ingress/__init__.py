@@ -1,0 +1,1 @@
+"""Traffic from outside: routes, domains, certificates, published ports and public addresses."""

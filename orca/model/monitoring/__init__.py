@@ -1,0 +1,1 @@
+"""API bodies for events, logs, resource usage, time series and `orca doctor`."""

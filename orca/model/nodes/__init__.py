@@ -1,0 +1,1 @@
+"""Nodes: the facts that they publish, and the API bodies for membership and placement."""

@@ -1,0 +1,1 @@
+"""Replicas: their desired and observed state, and their files."""

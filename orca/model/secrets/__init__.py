@@ -1,0 +1,1 @@
+"""Secrets: how specs refer to them, how to recognize one, and the API bodies about them."""

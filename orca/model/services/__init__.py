@@ -1,0 +1,1 @@
+"""Services as the API shows them, and their condition."""

@@ -1,0 +1,1 @@
+"""Time as a parameter: the clock's interface, backoff and rate limits. No I/O."""
