@@ -25,6 +25,7 @@ from consensus.state.commands import (
     Command,
     CommitPlan,
     DomainCommand,
+    FileStandbyCommand,
     LeaseCommand,
     LockCommand,
     MoveCommand,
@@ -36,7 +37,6 @@ from consensus.state.commands import (
     SecretCommand,
     ServiceCommand,
     SetTunnel,
-    StandbyCommand,
     TokenCommand,
     VolumeCommand,
     WebhookCommand,
@@ -95,11 +95,11 @@ from consensus.state.handlers.spec_credentials import add_credential_key, encryp
 from consensus.state.handlers.updates.phases import apply_update, settle_updates, skip_update
 from consensus.state.handlers.volume_moves import apply_move
 from consensus.state.handlers.volumes.cleanup import apply_cleanup
-from consensus.state.handlers.volumes.file_standbys import apply_standby
+from consensus.state.handlers.volumes.file_standbys import apply_file_standby
 from consensus.state.handlers.volumes.locations import apply_volume
 from consensus.state.request_ids import REUSED, is_reused, record_digest
 from consensus.state.schema import explain_unfinished_upgrade, schema_of
-from consensus.state.schema_changes import SchemaGate
+from consensus.state.schema_changes import SchemaChange
 from orca.model.ids import LogIndex, RequestId, StateRevision
 
 type _Handler = Callable[[ClusterState, StateRevision, Any], HandlerResult]
@@ -139,7 +139,7 @@ def _handlers() -> dict[type, _Handler]:
         (BackupCommand, apply_backup),
         (VolumeCommand, apply_volume),
         (MoveCommand, apply_move),
-        (StandbyCommand, apply_standby),
+        (FileStandbyCommand, apply_file_standby),
         (PostgresCommand, apply_postgres),
         (FailoverCommand, apply_failover),
         (RestoreCommand, apply_restore),
@@ -218,7 +218,7 @@ def _dispatch(state: ClusterState, at: StateRevision, command: Command) -> Handl
 
 
 def _remember(state: ClusterState, request_id: RequestId, outcome: Outcome) -> None:
-    if state.schema >= SchemaGate.BOUND_REQUESTS and not is_reused(state.request_digests, request_id):
+    if state.schema >= SchemaChange.BOUND_REQUESTS and not is_reused(state.request_digests, request_id):
         record_digest(state.request_digests, request_id)
 
     state.requests[request_id] = outcome

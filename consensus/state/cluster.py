@@ -39,7 +39,7 @@ from consensus.state.records.restores import FormerService, ProjectRestore
 from consensus.state.records.secrets import DataKeyRecord, SecretRecord
 from consensus.state.records.services import ReleaseRecord, RemovedSpec, RevisionRecord, RolloutRecord, ServiceRecord
 from consensus.state.records.updates import UpdateRecord
-from consensus.state.records.volume_transfers import LeftoverRecord, MoveRecord, StandbyRecord
+from consensus.state.records.volume_transfers import FileStandbyRecord, LeftoverRecord, MoveRecord
 from consensus.state.records.volumes import DataSettings, VolumeRecord
 from consensus.state.tables.allocations import AllocationTable
 from consensus.state.tables.services import ServiceTable
@@ -104,7 +104,7 @@ class ClusterState(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     volumes: dict[str, VolumeRecord] = {}
     data_settings: dict[ServiceId, DataSettings] = {}
     volume_moves: dict[str, MoveRecord] = {}
-    standbys: dict[str, StandbyRecord] = {}
+    standbys: dict[str, FileStandbyRecord] = {}
     leftovers: dict[str, LeftoverRecord] = {}
     postgres: dict[ServiceId, PostgresGroup] = {}
     failover: dict[ProjectName, FailoverGroup] = {}

@@ -16,7 +16,7 @@ Below `OLDEST_WORKING_SCHEMA`, rule 3 leaves only the commands that finish the u
 So no other code has to behave like an older release, and no replica moves off a node that has yet to start again.
 
 A new schema is needed for a new command, a new field in a command or record, and any change to what `apply` does for an
-existing command, including its limits. Such a change must compare `state.schema` with its `SchemaGate` first, so that
+existing command, including its limits. Such a change must compare `state.schema` with its `SchemaChange` first, so that
 all releases behave the same at the same log index.
 """
 

@@ -3,7 +3,7 @@
 from typing import Final
 
 
-class SchemaGate:
+class SchemaChange:
     """The schema from which `apply` follows each rule.
 
     A stored log may have entries of any schema. Each must have the effect that it had when it was committed, or a node

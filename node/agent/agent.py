@@ -111,15 +111,15 @@ class Agent:
         ingress.gate.set_permit_issuer(workloads.failover.grants.issue)
         self._decommission = Decommission(context, cluster, runtimes)
         self._docker = runtimes.docker
-        gate = self._build_authenticator(started)
+        authenticator = self._build_authenticator(started)
         model = LocalModel(config.ai, clock, context.rng(), cache_dir=context.data_path / "model-cache")
-        monitored = self._build_monitored(runtimes, local, backups, gate, model)
+        monitored = self._build_monitored(runtimes, local, backups, authenticator, model)
         monitoring = Monitoring(context, cluster, monitored)
         restores = Restores(context, cluster, backups, workloads.failover)
         services = self._services = self._build_services(runtimes, monitoring, restores)
         self._features = [
             cluster.feature(),
-            session_lookup_feature(cluster.mesh, gate.sessions),
+            session_lookup_feature(cluster.mesh, authenticator.sessions),
             backups.feature(),
             network.feature(),
             ingress.feature(),
@@ -140,7 +140,7 @@ class Agent:
                 announcements=lambda: announcements(cluster.replica.state),
             ),
         ]
-        self._api = self._build_api(gate, monitoring)
+        self._api = self._build_api(authenticator, monitoring)
 
     def _build_services(self, runtimes: Runtimes, monitoring: Monitoring, restores: Restores) -> Services:
         services = Services(
@@ -160,12 +160,15 @@ class Agent:
         self._proxy.activity.wanted.subscribe(services.scale_from_zero.wanted)
         return services
 
-    def _build_api(self, gate: Authenticator, monitoring: Monitoring) -> Api:
+    def _build_api(self, authenticator: Authenticator, monitoring: Monitoring) -> Api:
         context, cluster = self._context, self._cluster
         trail = AuditTrail(context.clock, context.ids, cluster.replica.propose)
         context.routes.add(route for one in self._features for route in one.routes)
         dispatcher = Dispatcher(
-            (*(route for one in self._features for route in one.routes), *routes_of(DashboardEndpoints(gate.sessions))),
+            (
+                *(route for one in self._features for route in one.routes),
+                *routes_of(DashboardEndpoints(authenticator.sessions)),
+            ),
             cluster.reader,
             trail,
             cluster.peers,
@@ -174,7 +177,7 @@ class Agent:
             tracer=monitoring.telemetry.tracer,
         )
         self._features.append(Feature(tasks={"audit": trail.run}, counters={"api_requests": dispatcher.counts}))
-        return Api(dispatcher, gate)
+        return Api(dispatcher, authenticator)
 
     @property
     def proxy(self) -> ProxyServer:
@@ -346,7 +349,12 @@ class Agent:
         await self._api.serve_as(caller, path, task_status=task_status)
 
     def _build_monitored(
-        self, runtimes: Runtimes, local: LocalAllocations, backups: Backups, gate: Authenticator, model: LocalModel
+        self,
+        runtimes: Runtimes,
+        local: LocalAllocations,
+        backups: Backups,
+        authenticator: Authenticator,
+        model: LocalModel,
     ) -> Monitored:
         host = HostCheck(
             self._context, lambda: self._cluster.local_node.facts, self._ingress.web_ports, runtimes.docker
@@ -362,9 +370,9 @@ class Agent:
             backup_findings=backups.findings,
             engine_root=None if runtimes.docker is None else runtimes.docker.data_root,
             network=self._network,
-            token_guard=gate.limiter,
-            trusts_all_local_users=gate.loopback is LoopbackTrust.EVERYONE,
-            possible_relays=gate.local_access.doubts,
+            token_guard=authenticator.limiter,
+            trusts_all_local_users=authenticator.loopback is LoopbackTrust.EVERYONE,
+            possible_relays=authenticator.local_access.doubts,
             address_problem=self._address.problem,
             model_report=model.report,
             host_report=host.report,

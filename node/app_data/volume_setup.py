@@ -14,24 +14,24 @@ from node.app_data.history.rpc import HistoryRpc, pin_last_data
 from node.app_data.pool_members.driver import PoolDriver
 from node.app_data.pool_members.preparation import gather_volumes
 from node.app_data.standby_readiness import StandbyReadiness
-from node.app_data.volumes.standby_reconciler import StandbyReconciler
+from node.app_data.volumes.file_standby_reconciler import FileStandbyReconciler
 from node.app_data.volumes.transfer.cleanup import clean_up
 from node.app_data.volumes.transfer.context import TransferContext
 from node.app_data.volumes.transfer.driver import TransferDriver
 from node.app_data.volumes.transfer.events import TransferEvents
+from node.app_data.volumes.transfer.file_standby_jobs import FileStandbyJobs
 from node.app_data.volumes.transfer.job_policy import JobKind
 from node.app_data.volumes.transfer.local_volumes import LocalVolumes
 from node.app_data.volumes.transfer.move_jobs import MoveJobs
 from node.app_data.volumes.transfer.ownership_check import OwnershipCheck
 from node.app_data.volumes.transfer.sender import Sender
-from node.app_data.volumes.transfer.standby_jobs import StandbyJobs
 from node.app_data.volumes.transfer.writer_pause import WriterPause
 from node.app_data.volumes.volume_inventory import VolumeInventory
 from node.app_data.volumes.volume_operations import VolumeOperations
 from node.cluster.setup import ClusterServices
 from node.feature import Feature, NodeContext
 from node.mesh.stream_purpose import Purpose
-from node.runtime.pause_lock import PauseGate
+from node.runtime.pause_lock import PauseLock
 from orca.model.spec.service import RuntimeKind, ServiceSpec, blobs_of
 
 if TYPE_CHECKING:
@@ -83,9 +83,9 @@ def volume_feature(  # noqa: PLR0913 - a composition root
         if docker is not None and spec.runtime is RuntimeKind.DOCKER:
             await docker.fetch_image(spec, lambda _progress: None)
 
-    pause = WriterPause(docker.url if docker else "", context.directory, docker.pause_gate if docker else PauseGate())
+    pause = WriterPause(docker.url if docker else "", context.directory, docker.pause_lock if docker else PauseLock())
     sender = Sender(context, ownership, pause, restores)
-    moves, standbys = MoveJobs(context, sender, fetch), StandbyJobs(context)
+    moves, standbys = MoveJobs(context, sender, fetch), FileStandbyJobs(context)
     driver = TransferDriver(
         context,
         {
@@ -101,7 +101,7 @@ def volume_feature(  # noqa: PLR0913 - a composition root
     cluster.changes.on_state.subscribe(driver.on_state)
     inventory = VolumeInventory(context, cluster.other_nodes)
     operations = VolumeOperations(context, cluster.proposer, cluster.reader, inventory, partial(pin_last_data, history))
-    declared = StandbyReconciler(cluster.replica, operations)
+    declared = FileStandbyReconciler(cluster.replica, operations)
     readiness = StandbyReadiness(cluster.local_node, lambda: context.state, fetch, node.data_path)
     decided = cluster.changes.decided
     monitored = (cluster.replica, node.observed, node.events, node.record, decided)

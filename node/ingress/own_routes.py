@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
 from node.proxy.routing.route_table import RoutedService, Target
-from orca.model.deploys.webhooks import CALL_PATH
+from orca.model.git.webhooks import CALL_PATH
 from orca.model.ids import AllocationId, ServiceId
 from orca.model.ingress.domains import DASHBOARD_SERVICE, pattern_of
 from orca.model.spec.route_rules import RouteRules

@@ -134,7 +134,7 @@ class Mesh:
         self._connected = trio.Event()
         self._nursery: trio.Nursery | None = None
         self._local_host: str | None = None
-        self._gate = trio.Lock()
+        self._handshake_lock = trio.Lock()
         self._handshakes: PendingConnections[trio.CancelScope] = PendingConnections(HANDSHAKES_MAX)
         self._joins: PendingConnections[trio.CancelScope] = PendingConnections(JOINS_MAX)
         self._rates = AddressRates(CONNECTIONS_PER_S, CONNECTIONS_BURST)
@@ -404,7 +404,7 @@ class Mesh:
                 self.counters.handshakes_evicted += 1
                 evicted.cancel()
             try:
-                await pipe.handshake(self._gate)
+                await pipe.handshake(self._handshake_lock)
             finally:
                 self._handshakes.leave(host, scope)
         return not scope.cancelled_caught

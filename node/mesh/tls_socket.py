@@ -59,10 +59,10 @@ class TlsPipe:
         """Whether some of the last write has not reached the kernel yet."""
         return bool(self._unsent)
 
-    async def handshake(self, gate: trio.Lock) -> None:
-        """Perform the handshake. `gate` serializes the CPU-heavy steps, so that other tasks run in between."""
+    async def handshake(self, lock: trio.Lock) -> None:
+        """Perform the handshake. `lock` serializes the CPU-heavy steps, so that other tasks run in between."""
         while True:
-            async with gate:
+            async with lock:
                 is_complete = self._advance_handshake()
             await self.drain()
             if is_complete:

@@ -7,7 +7,7 @@ import structlog
 import trio
 
 from node.network.container_lookup_interface import LocalContainers
-from node.network.dns.daemon_and_standby_lifecycle import DnsService
+from node.network.dns.lifecycle import DnsService
 from node.network.iptables.commands import Kernel
 from node.network.iptables_sync import Forwarding
 from node.network.tcp_relay import Relay

@@ -19,7 +19,7 @@ from node.network.address_keeper import AddressKeeper
 from node.network.auth_services import AuthServices
 from node.network.client_addresses import ClientAddresses
 from node.network.discovery_startup import ServiceDiscovery
-from node.network.dns.daemon_and_standby_lifecycle import DnsService
+from node.network.dns.lifecycle import DnsService
 from node.network.dns.snapshot_builder import SnapshotBuilder
 from node.network.engine_firewall import EngineFirewall
 from node.network.firewall.host_rules import read_filter

@@ -11,7 +11,7 @@ from node.proxy.output_hold import UploadPacer
 from node.proxy.transport.buffered_socket import READ_BYTES, BufferedSocket
 
 
-class TunnelGate(NamedTuple):
+class TunnelHold(NamedTuple):
     """What the data of a tunnel waits for, if its service fails over.
 
     A tunnel that began before that has no ownership to be confirmed under. It ends once it `is_outdated`, so that its
@@ -24,21 +24,21 @@ class TunnelGate(NamedTuple):
 
 
 async def run_tunnel(
-    client: BufferedSocket, upstream: BufferedSocket, idle_timeout_s: float, gate: TunnelGate | None = None
+    client: BufferedSocket, upstream: BufferedSocket, idle_timeout_s: float, hold: TunnelHold | None = None
 ) -> bool:
     """Relay until both directions close, and return whether they closed cleanly.
 
     Half-close is supported. An error on either side, or `idle_timeout_s` without traffic, ends both.
     """
-    return await _Tunnel(client, upstream, idle_timeout_s, gate or TunnelGate()).run()
+    return await _Tunnel(client, upstream, idle_timeout_s, hold or TunnelHold()).run()
 
 
 class _Tunnel:
-    def __init__(self, client: BufferedSocket, upstream: BufferedSocket, idle_s: float, gate: TunnelGate) -> None:
+    def __init__(self, client: BufferedSocket, upstream: BufferedSocket, idle_s: float, hold: TunnelHold) -> None:
         self._client = client
         self._upstream = upstream
         self._idle_s = idle_s
-        self._gate = gate
+        self._hold = hold
         self._scope = trio.CancelScope(deadline=trio.current_time() + idle_s)
         self._has_upstream_failed = False
 
@@ -54,18 +54,18 @@ class _Tunnel:
             await self._copy(self._client, self._send_upstream)
             self._upstream.end_sending()
         except TransportError as error:
-            if self._gate.output is not None and isinstance(error, UpstreamLostError) and not error.is_timeout:
+            if self._hold.output is not None and isinstance(error, UpstreamLostError) and not error.is_timeout:
                 self._has_upstream_failed = True  # its last output, which may say why it has closed, is still held
             else:
                 self._scope.cancel()
 
     async def _send_upstream(self, piece: bytes) -> None:
-        if self._gate.pacer is not None:
-            await self._gate.pacer.admit(len(piece))
+        if self._hold.pacer is not None:
+            await self._hold.pacer.admit(len(piece))
         await self._upstream.send(piece)
 
     async def _relay_output(self) -> None:
-        output = self._gate.output
+        output = self._hold.output
         send = self._send_unheld if output is None else output.send
 
         async def produce() -> None:
@@ -81,14 +81,14 @@ class _Tunnel:
             self._client.end_sending()
 
     async def _send_unheld(self, piece: bytes) -> None:
-        if self._gate.is_outdated():
+        if self._hold.is_outdated():
             raise ClientGoneError("the service has begun to fail over")
         if piece:
             await self._client.send(piece)
 
     async def _copy(self, source: BufferedSocket, send: Callable[[bytes], Awaitable[None]]) -> None:
         """Pass everything that `source` sends to `send`. Raises TransportError."""
-        output = self._gate.output if source is self._upstream else None
+        output = self._hold.output if source is self._upstream else None
         while piece := await source.take(READ_BYTES if output is None else output.piece_bytes):
             self._scope.deadline = trio.current_time() + self._idle_s
             await send(piece)

@@ -15,7 +15,7 @@ from node.core.monitoring.trace_spans import Tracer
 from node.proxy.access.access_control import AccessControl
 from node.proxy.access_log import AccessLog
 from node.proxy.acme_challenges import AcmeChallenges
-from node.proxy.byte_relay import TunnelGate
+from node.proxy.byte_relay import TunnelHold
 from node.proxy.errors import RejectedRequestError
 from node.proxy.holding.confirmations import ProxyConfirmations
 from node.proxy.holding.held_output import HeldOutput, SharedBacklog
@@ -504,13 +504,13 @@ class ProxyState:
         """Return the pacer for what `client` sends under `hold`."""
         return UploadPacer(self.confirmations.confirm_writes, hold, client, self._upload_speeds)
 
-    def tunnel_gate(
+    def tunnel_hold(
         self, client: BufferedSocket, hold: WriteHold | None, is_held_now: Callable[[], bool]
-    ) -> TunnelGate:
+    ) -> TunnelHold:
         """Return the gate of a tunnel that began under `hold`. `is_held_now` tells whether a new one would be held."""
         if hold is None:
-            return TunnelGate(is_outdated=lambda: bool(self._holding) and is_held_now())
-        return TunnelGate(self.held_output(client, hold), self.upload_pacer(client, hold))
+            return TunnelHold(is_outdated=lambda: bool(self._holding) and is_held_now())
+        return TunnelHold(self.held_output(client, hold), self.upload_pacer(client, hold))
 
     def is_held(self, head: RequestHead) -> bool:
         """Return whether the route for `head` holds output."""

@@ -8,7 +8,7 @@ import trio
 from orca.model.ids import AllocationId
 
 
-class PauseGate:
+class PauseLock:
     """`pauses` counts the pauses that have begun."""
 
     def __init__(self) -> None:

@@ -67,7 +67,7 @@ class Environment:
         self._page_bytes = environment.stat()["psize"]
         self._broken: StoreCorruptError | None = None
         self._retry_at = 0.0
-        self._gate = threading.Lock()
+        self._lock = threading.Lock()
         self._readers = 0
         self._commit_began_at: float | None = None
         self._is_closed = False
@@ -112,13 +112,13 @@ class Environment:
         """
         if self._is_closed:
             raise NotAvailableError("the store of this node is closed")
-        with self._gate:
+        with self._lock:
             self._readers += 1
         try:
             with _translated(self.data_path), self._lmdb.begin() as transaction:
                 return reader(ReadView(transaction, self._handles))
         finally:
-            with self._gate:
+            with self._lock:
                 self._readers -= 1
 
     async def write[T](self, change: Callable[[WriteView], T]) -> T:
@@ -214,7 +214,7 @@ class Environment:
 
         Earlier commits are intact and the failed write is absent, but LMDB may reject the old handle.
         """
-        with self._gate:
+        with self._lock:
             if self._readers or time.monotonic() < self._retry_at:
                 raise StoreCorruptError(failure.message) from failure
             self._retry_at = time.monotonic() + RETRY_S

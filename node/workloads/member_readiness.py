@@ -8,7 +8,7 @@ from node.workloads.reconciler.events_and_effects import HealthVerdict
 
 
 @dataclass
-class ReadinessGate:
+class MemberReadiness:
     """`report` gives the reconciler a verdict and its reason."""
 
     start_probes: Callable[[], None]

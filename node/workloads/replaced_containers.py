@@ -10,7 +10,7 @@ from typing import Final
 import trio
 
 from consensus.state.cluster import ClusterState
-from node.app_data.pool_members.start_guard import StartGate
+from node.app_data.pool_members.start_guard import StartGuard
 from node.feature import NodeContext
 from node.runtime.docker.container.leftover_processes import LiveContainer, kill_leftover_processes
 from node.runtime.docker.runtime import DockerRuntime
@@ -23,7 +23,7 @@ RESTART_S: Final = 10.0
 
 
 async def kill_replaced_containers(
-    context: NodeContext, docker: DockerRuntime, gate: StartGate, state: Callable[[], ClusterState]
+    context: NodeContext, docker: DockerRuntime, guard: StartGuard, state: Callable[[], ClusterState]
 ) -> None:
     """Run until cancelled."""
     while True:
@@ -34,7 +34,7 @@ async def kill_replaced_containers(
         await trio.sleep(RESTART_S)
         while state().failover and not docker.state().is_available:
             for container in await docker.live_containers():
-                if gate.is_replaced(state(), container.service, container.allocation):
+                if guard.is_replaced(state(), container.service, container.allocation):
                     await _kill(context, container)
             await trio.sleep(INTERVAL_S)
 

@@ -10,7 +10,7 @@ from consensus.scheduler.reconciliation.rollout_pacing import needs_probation
 from consensus.scheduler.run_overlap import usual_run_of
 from consensus.state.cluster import ClusterState
 from consensus.state.queries.failover.kept_hostnames import HOSTNAME_DIGITS
-from node.app_data.pool_members.start_guard import StartGate, hold_back_unstored
+from node.app_data.pool_members.start_guard import StartGuard, hold_back_unstored
 from node.app_data.postgres.driver import MemberDriver
 from node.app_data.postgres.member import Decision
 from node.app_data.volumes.transfer.ownership_check import OwnershipCheck
@@ -31,9 +31,9 @@ from node.workloads.finished_job_disk_writer import JobJournal
 from node.workloads.health.machine import HealthTransition
 from node.workloads.health.probation import Probation
 from node.workloads.health.probe_runner import HealthDriver, exec_through
-from node.workloads.health.probe_selection import ProbeSet, during_update, on_new_volumes, probes_of, with_port_gate
+from node.workloads.health.probe_selection import ProbeSet, during_update, on_new_volumes, probes_of, with_port_wait
 from node.workloads.log_archive.recorder import LogRecorder
-from node.workloads.member_readiness import ReadinessGate
+from node.workloads.member_readiness import MemberReadiness
 from node.workloads.own_files.keeper import FileKeeper
 from node.workloads.own_files.search import FileSearch
 from node.workloads.own_files.survey import Survey
@@ -112,7 +112,7 @@ class ReplicaRunner:
             self._observed.put_status(status)  # final, so the reconciler never reports them again
         self.journal = JobJournal(jobs, cluster.local_node)
         self._clock = clock
-        self.health = HealthDriver(clock, None if docker is None else docker.pause_gate)
+        self.health = HealthDriver(clock, None if docker is None else docker.pause_lock)
         self.members = MemberDriver(node, cluster.replica, self._observed)
         self._without_shell: set[AllocationId] = set()
         self.probation = Probation(self._publish_again)
@@ -132,7 +132,7 @@ class ReplicaRunner:
         )
         self.isolation = DisconnectMonitor(node, cluster.feed, changed=self.reassign)
         self.ownership = OwnershipCheck(node, cluster.replica, context.data_path / "transfers", changed=self.reassign)
-        self.failover = StartGate(node)
+        self.failover = StartGuard(node)
         self._node = node
         cluster.changes.on_state.subscribe(self.reassign)
         cluster.removal.evicted.subscribe(self.reassign)
@@ -291,12 +291,12 @@ class ReplicaRunner:
             self.reconciler.post(HealthChanged(allocation=allocation, verdict=verdict, reason=reason))
 
         def publish(decision: Decision) -> None:
-            gate.update(decision)
+            readiness.update(decision)
             status = self._observed.statuses.get(allocation)
             if status is not None and status.postgres != self.members.report_of(allocation):
                 self._put_status(status)
 
-        gate = ReadinessGate(lambda: self._start_probes(effect), lambda: self.health.stop(allocation), report)
+        readiness = MemberReadiness(lambda: self._start_probes(effect), lambda: self.health.stop(allocation), report)
         self.members.start(allocation, self._runtimes[effect.spec.runtime], publish)
 
     def _start_probes(self, effect: StartProbes) -> None:
@@ -310,7 +310,7 @@ class ReplicaRunner:
         def select(plain: ServiceSpec, of_image: Healthcheck | None = None) -> ProbeSet:
             state = self._cluster.replica.state
             probes = during_update(on_new_volumes(probes_of(plain, of_image), state, spec), state, spec)
-            return with_port_gate(probes, spec, state.services.get(spec.id), self._age_s(effect.allocation))
+            return with_port_wait(probes, spec, state.services.get(spec.id), self._age_s(effect.allocation))
 
         async def find_probes() -> ProbeSet:
             plain = await self._cluster.secrets.credentials.reveal(spec)

@@ -67,7 +67,7 @@ class Runtimes:
             self.by_kind[RuntimeKind.DOCKER] = self.docker
             self.volumes[RuntimeKind.DOCKER] = self.docker.volume_data
             self.binds = self.docker.volume_data.of_binds(self.bind_sources)
-            pause = WriterPause(self.docker.url, path / "transfers", self.docker.pause_gate)
+            pause = WriterPause(self.docker.url, path / "transfers", self.docker.pause_lock)
             self.snapshots.containers = Containers(self.docker.volume_paths.mounts, pause.paused)
 
     async def network_names(self) -> set[str]:

@@ -189,8 +189,8 @@ class Workloads:
             self._transfers,
             restores=self._restores,
             ownership=runner.ownership,
-            gate=runner.failover,
-            gate_changed=runner.reassign,
+            guard=runner.failover,
+            guard_changed=runner.reassign,
         )
 
     @cached_property

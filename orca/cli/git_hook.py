@@ -25,8 +25,8 @@ from orca.commands.deploy import DeployOptions
 from orca.errors import InvalidRequestError, OrcaError, to_body
 from orca.git.commit_outcome import OUTCOME_FILE, TRIED_FILES_VARIABLE, WEBHOOK_VARIABLE
 from orca.git.git_checkout import Checkout, MissingContent, checkout_path, describe_commit
-from orca.model.deploys.git_push import BRANCHES
 from orca.model.deploys.tickets import TICKET_VARIABLE
+from orca.model.git.push import BRANCHES
 from orca.model.ids import ProjectName
 from orca.model.updates.progress import REHEARSAL_MARK, RehearsalRequest
 

@@ -25,7 +25,7 @@ from orca.client.ssh import MAY_PROMPT
 from orca.errors import InvalidRequestError, NotFoundError, OrcaError
 from orca.host.child_processes import run_program
 from orca.http import HttpStream, Request, Response, StreamResponse, serve_http
-from orca.model.deploys.git_push import OBJECT_FORMAT_HEADER
+from orca.model.git.push import OBJECT_FORMAT_HEADER
 from orca.version import VERSION
 
 CHUNK_TIMEOUT_S: Final = 300.0

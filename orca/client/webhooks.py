@@ -3,7 +3,7 @@
 from urllib.parse import quote
 
 from orca.client.call_group import CallGroup
-from orca.model.deploys.webhooks import WebhookRequest, WebhooksReply
+from orca.model.git.webhooks import WebhookRequest, WebhooksReply
 from orca.model.ids import WebhookId
 
 

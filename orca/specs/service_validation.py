@@ -33,6 +33,7 @@ from orca.specs.container_options import find_option_faults
 from orca.specs.cron_schedule import find_schedule_faults
 from orca.specs.error_collector import Fault, shown
 from orca.specs.failover_setting import find_failover_faults
+from orca.specs.file_standby_setting import find_file_standby_faults
 from orca.specs.ingress import find_page_faults, find_unheld_call_faults
 from orca.specs.mount_options import find_mount_option_faults
 from orca.specs.network_options import find_network_faults
@@ -42,7 +43,6 @@ from orca.specs.route_rules import find_rule_faults
 from orca.specs.routes import find_route_faults
 from orca.specs.scaling import find_scale_faults
 from orca.specs.singleton import find_singleton_faults
-from orca.specs.standby_setting import find_standby_faults
 from orca.specs.update_setting import find_update_faults
 from orca.specs.value_checks import ENTRIES_MAX, between, is_address, texts
 from orca.specs.volume_backup_setting import find_backup_faults
@@ -87,7 +87,7 @@ def find_limit_faults(spec: ServiceSpec) -> Iterator[Fault]:
         find_schedule_faults,
         find_singleton_faults,
         find_backup_faults,
-        find_standby_faults,
+        find_file_standby_faults,
         find_postgres_faults,
         find_failover_faults,
         find_update_faults,

@@ -9,6 +9,7 @@ from orca.model.spec.service import DEFAULT_PRIORITY, DisconnectSpec, PortSpec, 
 from orca.specs.cron_schedule import read_schedule_and_triggers
 from orca.specs.error_collector import shown
 from orca.specs.failover_setting import read_service_failover
+from orca.specs.file_standby_setting import read_file_standby
 from orca.specs.ingress import read_ingress
 from orca.specs.placement import read_disconnect, read_placement
 from orca.specs.postgres_setting import read_postgres
@@ -19,7 +20,6 @@ from orca.specs.service_file_fields import (
     read_files,
 )
 from orca.specs.singleton import read_singleton
-from orca.specs.standby_setting import read_standby
 from orca.specs.stored_content import read_digest
 from orca.specs.typed_cursor import Item, Section
 from orca.specs.update_setting import read_updates
@@ -68,7 +68,7 @@ def with_shared_settings(
         singleton=section.read("singleton", read_singleton, None),
         scale=scale,
         backup=section.read("backup", read_backup, None),
-        standby=section.read("standby", read_standby, None),
+        standby=section.read("standby", read_file_standby, None),
         postgres=section.read("postgres", read_postgres, None),
         failover=read_service_failover(section.get("failover"), context.failover, section.get("history")),
         updates=read_updates(section.get("updates"), context.updates),

@@ -1,6 +1,6 @@
 """A project whose volume fails over: the real state machine, scheduler and policies of the owner and standbys.
 
-`member`, `sender`, `receiver` and `ownership` call `MemberRecord`, `Shipping`, `Journal` and `StartGate` in the order
+`member`, `sender`, `receiver` and `ownership` call `MemberRecord`, `Shipping`, `Journal` and `StartGuard` in the order
 in which the drivers of the same names do. btrfs (`pool`), the containers (`containers`) and the network (`machine`) are
 models. A host reads the log in order, but late, and from an earlier point after a restart. The leader gets each host's
 reports in order, but late, and misses some.

@@ -1,4 +1,4 @@
-"""A host's daemon: it applies the log, runs a member for each group, keeps the start gate, and reports."""
+"""A host's daemon: it applies the log, runs a member for each group, keeps the start guard, and reports."""
 
 import math
 from collections import deque
@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from consensus.state.queries.witnesses import witnesses
 from node.app_data.pool.member_record import MemberRecord
-from node.app_data.pool_members.start_guard import StartGate, hold_back_unstored, must_stop_writers
+from node.app_data.pool_members.start_guard import StartGuard, hold_back_unstored, must_stop_writers
 from node.app_data.volumes.transfer.ownership_fence import OwnershipFence
 from node.cluster.membership.link_health import LinkHealth
 from orca.model.failover.reports import CopyFault, CopyReport, PoolReport
@@ -28,7 +28,7 @@ REPLAYED_MAX: Final = 6
 """How many entries a daemon may not know to be committed after a restart."""
 STARVED_RUNS_S: Final = 1.0
 CHECK_EVERY_S: Final = 2.0
-GATE_FAILURE: Final = ClosedPort(port=80, reason="the gate does not respond", fix="")
+GATE_FAILURE: Final = ClosedPort(port=80, reason="the guard does not respond", fix="")
 
 
 class Host:
@@ -40,7 +40,7 @@ class Host:
         self.members: dict[str, Member] = {}
         self.outbox: deque[tuple[NodeFacts, tuple[AllocationStatus, ...]]] = deque(maxlen=16)
         self._facts = facts_of(machine.node)
-        self._gate = StartGate(machine.node)
+        self._guard = StartGuard(machine.node)
         self._fence = OwnershipFence(machine.node, machine.served_at)
         self._links = LinkHealth(machine.node)
         self._next_check_at = 0.0
@@ -59,7 +59,7 @@ class Host:
             member.stop_tasks(may_serve=False)
         for directory in machine.directories.values():
             directory.reopen()
-        self.members, self._gate, self._quorum_at = {}, StartGate(machine.node), machine.plane.world.now
+        self.members, self._guard, self._quorum_at = {}, StartGuard(machine.node), machine.plane.world.now
         self._fence = OwnershipFence(machine.node, machine.served_at)
         self._links = LinkHealth(machine.node)
         known = max(map(self._planned_from, self.containers.running), default=0)
@@ -103,9 +103,9 @@ class Host:
         if not is_hung and machine.rng.happens(0.9):
             self._run_members()
         self._check_links()
-        self._update_gate()
+        self._update_guard()
         self._fence.is_confirmed |= machine.is_current
-        permits = self._gate.restrict(machine.state, self._fence.restrict(machine.state, {}))
+        permits = self._guard.restrict(machine.state, self._fence.restrict(machine.state, {}))
         if machine.suffers("killed_engine"):
             self._kill_replaced_containers()
         else:
@@ -137,7 +137,7 @@ class Host:
 
     def _kill_replaced_containers(self) -> None:
         for allocation in list(self.containers.running):
-            if self._gate.is_replaced(self.machine.state, DATABASE, allocation):
+            if self._guard.is_replaced(self.machine.state, DATABASE, allocation):
                 self.containers.kill(allocation)
 
     def _unstored_allocations(self) -> list[AllocationId]:
@@ -161,16 +161,16 @@ class Host:
             elif self.members[name].tick():
                 del self.members[name], machine.directories[name]
 
-    def _update_gate(self) -> None:
-        gate, now = self._gate, self.machine.plane.world.now
-        gate.mounted, gate.isolated = {}, set()
+    def _update_guard(self) -> None:
+        guard, now = self._guard, self.machine.plane.world.now
+        guard.mounted, guard.isolated = {}, set()
         for member in self.members.values():
             if member.ownership is not None and member.ownership.mounted is not None:
-                gate.mounted[member.project] = member.ownership.mounted
+                guard.mounted[member.project] = member.ownership.mounted
             silence_s = math.inf if member.sender is None else member.sender.shipping.silence_s(now)
             group = member.directory.record.group
             if member.ownership is not None and must_stop_writers(group, silence_s, now - self._quorum_at):
-                gate.isolated.add(member.project)
+                guard.isolated.add(member.project)
 
     def _publish(self, *, is_hung: bool) -> None:
         reports = {}

@@ -14,7 +14,7 @@ from consensus.scheduler.failover import owner_health
 from consensus.scheduler.failover.controller import _stops
 from consensus.state.records.failover import FailoverGroup, FailoverPhase
 from node.app_data.pool.member_record import MemberRecord
-from node.app_data.pool_members.start_guard import StartGate
+from node.app_data.pool_members.start_guard import StartGuard
 from node.app_data.replication import lease, record_changes
 from node.app_data.replication.journal import Journal
 from node.app_data.replication.lane import Round
@@ -143,7 +143,7 @@ class StartsBeforeTheMount:
     """Starts a replica whether or not its volumes are mounted."""
 
     @staticmethod
-    def put(_gate: StartGate, *_arguments: object) -> str:
+    def put(_guard: StartGuard, *_arguments: object) -> str:
         """Find no reason to wait."""
         return ""
 
@@ -248,7 +248,7 @@ BUGS: Final = (
     NodeBug(part=ForgetsAGuarantor, place=ownership, name="_supervise", put=ForgetsAGuarantor.put),
     NodeBug(part=FailsOverAfterGoingAlone, place=ownership, name="_without_standby", put=FailsOverAfterGoingAlone.put),
     NodeBug(part=KeepsTheFrontends, place=failover_controller, name="_stops", put=KeepsTheFrontends.put),
-    NodeBug(part=StartsBeforeTheMount, place=StartGate, name="_reason", put=StartsBeforeTheMount.put),
+    NodeBug(part=StartsBeforeTheMount, place=StartGuard, name="_reason", put=StartsBeforeTheMount.put),
     NodeBug(part=StartsInAReplayedState, place=OwnershipFence, name="_reasons", put=StartsInAReplayedState.put),
     NodeBug(part=TakesOverAtOnce, place=owner_health, name="TAKEOVER_AFTER_MS", put=0),
     NodeBug(part=DropsTheParent, place=record_changes, name="with_received", put=DropsTheParent.put),

@@ -8,7 +8,7 @@ from consensus.scheduler.moves.volume_moves import Runs, StartProgress
 from consensus.state.cluster import ClusterState
 from consensus.state.handlers import volume_moves as move_handlers
 from consensus.state.handlers.volumes.cleanup import add_leftovers
-from consensus.state.records.volume_transfers import Cleanup, MoveRecord, StandbyRecord, VolumeRef
+from consensus.state.records.volume_transfers import Cleanup, FileStandbyRecord, MoveRecord, VolumeRef
 from node.app_data.volumes.transfer.ownership_fence import OwnershipFence
 from orca.model.ids import NodeId, StateRevision
 from orca.model.units import WallMs
@@ -54,7 +54,7 @@ class CopiesWithoutPause(Sender):
     def _pause(self, *_: object) -> Steps[None]:
         yield 0.0
 
-    def _thaw(self, _session: object, _transfer: MoveRecord | StandbyRecord) -> Steps[None]:
+    def _thaw(self, _session: object, _transfer: MoveRecord | FileStandbyRecord) -> Steps[None]:
         yield 0.0
 
 

@@ -45,7 +45,7 @@ from consensus.state.queries.volumes.groups import allocations_using
 from consensus.state.queries.witnesses import relies_on_witness
 from consensus.state.records.failover import FailoverGroup, FailoverPhase, VolumeChange
 from consensus.state.records.restores import ProjectRestore
-from consensus.state.schema_changes import SchemaGate
+from consensus.state.schema_changes import SchemaChange
 from orca.model.failover.reports import CopyFault
 from orca.model.failover.settings import FailoverSpec
 from orca.model.ids import AllocationId, NodeId, ProjectName, ServiceId
@@ -190,7 +190,7 @@ def _step(
 
 
 def _with_settings(situation: SchedulingContext, group: FailoverGroup, settings: FailoverSpec) -> FailoverGroup:
-    if situation.state.schema < SchemaGate.HISTORY_AFTER_DEPLOYS:
+    if situation.state.schema < SchemaChange.HISTORY_AFTER_DEPLOYS:
         return group if settings == group.settings else with_settings(group, settings)
     return toward_settings(group, settings, _earliest_ms(situation))
 

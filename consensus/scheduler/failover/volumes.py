@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 from consensus.scheduler.placement.volumes import volume_bounds
 from consensus.state.cluster import ClusterState
 from consensus.state.queries.replicated_data.lookup import replicating_service
-from consensus.state.queries.volume_transfers import active_moves, standbys_of
+from consensus.state.queries.volume_transfers import active_moves, file_standbys_of
 from consensus.state.queries.volumes.groups import allocations_using, is_inside, owners, reference
 from consensus.state.queries.volumes.links import move_conflict
 from consensus.state.queries.volumes.locations import slots_of
@@ -87,7 +87,7 @@ class FailoverProject:
             return "its replicas have separate copies on several nodes"
         if record is not None and record.lost:
             return "its data is lost"
-        if standbys_of(state, (volume.id,)):
+        if file_standbys_of(state, (volume.id,)):
             return f"it has a file standby; remove that with `orca volume standby {volume.id} --off`"
         if inner := [
             other.path for other in pooled if is_inside(other.path, volume.path) and other.path != volume.path

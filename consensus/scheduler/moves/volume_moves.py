@@ -10,7 +10,7 @@ from consensus.scheduler.placement.rank import load_of, preference_score
 from consensus.scheduler.reconciliation.allocation_health import has_finished, is_healthy
 from consensus.state.cluster import ServiceRecord
 from consensus.state.queries.services.host_ties import home_of, host_tie
-from consensus.state.queries.volume_transfers import standby_conflict, standbys_of
+from consensus.state.queries.volume_transfers import file_standby_conflict, file_standbys_of
 from consensus.state.queries.volumes.groups import VolumeGroup, allocations_using, groups_on
 from consensus.state.queries.volumes.locations import data_nodes
 from consensus.state.records.volume_transfers import MoveRecord
@@ -83,7 +83,7 @@ def target_refusal(situation: SchedulingContext, group: VolumeGroup, target: Nod
     name = state.nodes[target].name if target in state.nodes else str(target)
     if site is None or site.ineligible_reason:
         return f"{name} {'is unreachable' if site is None else site.ineligible_reason}"
-    if conflict := standby_conflict(state, group.volume_ids, group.node, target):
+    if conflict := file_standby_conflict(state, group.volume_ids, group.node, target):
         return conflict
     usage = deepcopy(situation.places.fleet.usage(target))
     suits_all = not any(check_static_fit(one, site) for one in _companions(situation, group))
@@ -114,7 +114,7 @@ def choose_target(situation: SchedulingContext, group: VolumeGroup) -> tuple[Nod
     """Return the best node to move a group to, or None and the reasons. Its standby's node comes last."""
     state, fleet = situation.state, situation.places.fleet
     taken = {home.node for one in group.volumes for home in state.volumes[one.id].homes}
-    standbys = {one.target for one in standbys_of(state, group.volume_ids)}
+    standbys = {one.target for one in file_standbys_of(state, group.volume_ids)}
     specs = [record.spec for record, _ in _members(situation, group)]
     companions = [one.id for one in _companions(situation, group) if local_volumes(one)]
     sites = sorted(

@@ -22,7 +22,7 @@ from consensus.single_copy import may_go_alone
 from consensus.state.queries.replicated_data.postgres import lost_members
 from consensus.state.queries.replicated_data.postgres_deploy_checks import is_turning_on
 from consensus.state.queries.replicated_data.postgres_status import describe_problem
-from consensus.state.queries.volume_transfers import active_moves, barred_nodes, standbys_of
+from consensus.state.queries.volume_transfers import active_moves, barred_nodes, file_standbys_of
 from consensus.state.queries.volumes.locations import describe_losses
 from consensus.state.queries.witnesses import relies_on_witness
 from consensus.state.records.services import RevisionRecord, ServiceRecord
@@ -59,7 +59,7 @@ def _begin(situation: SchedulingContext, record: ServiceRecord, ids: IdSource) -
         bounds = situation.colocation.bounds(spec, 0)
         why = "see `orca why`" if bounds is None else f"each is down or {bounds.reason}"
         return ReconcileResult(blocked=describe_losses(state, spec) or f"no node can run the primary: {why}")
-    if standbys_of(state, group.volumes) or active_moves(state, group.volumes):
+    if file_standbys_of(state, group.volumes) or active_moves(state, group.volumes):
         return ReconcileResult(blocked=f"volume {group.volumes[0]} has a file standby or is being moved")
     is_running = any(one.desired is DesiredStatus.RUNNING for one in situation.allocations[record.id])
     if is_running and len(group.members) == 1 and not _prefers_availability(spec):

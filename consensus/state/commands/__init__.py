@@ -131,7 +131,7 @@ from consensus.state.commands.shared_domains import DomainCommand, ShareDomain, 
 from consensus.state.commands.spec_credentials import AddCredentialKey, EncryptRevisions
 from consensus.state.commands.sso import SsoCommand
 from consensus.state.commands.updates import UpdateCommand
-from consensus.state.commands.volume_transfers import CleanupCommand, MoveCommand, StandbyCommand
+from consensus.state.commands.volume_transfers import CleanupCommand, FileStandbyCommand, MoveCommand
 from consensus.state.commands.volumes import (
     AcceptEmptyVolumes,
     ConfirmVolume,
@@ -174,7 +174,7 @@ Command = (
     | UpdateCommand
     | ExpirePreview
     | MoveCommand
-    | StandbyCommand
+    | FileStandbyCommand
     | CleanupCommand
     | LeaseCommand
     | ClusterCommand
@@ -335,7 +335,7 @@ __all__ = [
     "SignBy",
     "SilenceAlerts",
     "SpecEntry",
-    "StandbyCommand",
+    "FileStandbyCommand",
     "StartService",
     "StopService",
     "SystemCommand",

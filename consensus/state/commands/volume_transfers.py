@@ -25,7 +25,7 @@ class CancelMove(_VolumeChange, frozen=True, kw_only=True, tag="cancel_volume_mo
     move: str
 
 
-class SetStandby(_VolumeChange, frozen=True, kw_only=True, tag="set_standby"):
+class SetFileStandby(_VolumeChange, frozen=True, kw_only=True, tag="set_standby"):
     """Keep a copy on `target`, and request a refresh. `standby` is its ID, unless `target` already keeps one."""
 
     standby: str
@@ -35,13 +35,13 @@ class SetStandby(_VolumeChange, frozen=True, kw_only=True, tag="set_standby"):
     pause_max_ms: int
 
 
-class RemoveStandby(_VolumeChange, frozen=True, kw_only=True, tag="remove_standby"):
+class RemoveFileStandby(_VolumeChange, frozen=True, kw_only=True, tag="remove_standby"):
     """Stop refreshing a standby and delete its copy."""
 
     standby: str
 
 
-class PromoteStandby(_VolumeChange, frozen=True, kw_only=True, tag="promote_standby"):
+class PromoteFileStandby(_VolumeChange, frozen=True, kw_only=True, tag="promote_standby"):
     """Start move `move`, which makes the standby's copy the volume."""
 
     standby: str
@@ -102,7 +102,7 @@ class FailMove(SystemCommand, frozen=True, kw_only=True, tag="fail_volume_move")
     failure: str
 
 
-class ExtendStandby(SystemCommand, frozen=True, kw_only=True, tag="extend_standby"):
+class ExtendFileStandby(SystemCommand, frozen=True, kw_only=True, tag="extend_standby"):
     """Add the volumes that the standby's services have mounted since it was set up."""
 
     standby: str
@@ -132,7 +132,14 @@ class ReportCleanup(SystemCommand, frozen=True, kw_only=True, tag="report_volume
 
 
 MoveCommand = (
-    MoveVolume | CancelMove | PromoteStandby | ReportMoveProgress | BeginSwitch | SwitchOwner | FinishMove | FailMove
+    MoveVolume
+    | CancelMove
+    | PromoteFileStandby
+    | ReportMoveProgress
+    | BeginSwitch
+    | SwitchOwner
+    | FinishMove
+    | FailMove
 )
-StandbyCommand = SetStandby | RemoveStandby | ExtendStandby | ReportRefresh
+FileStandbyCommand = SetFileStandby | RemoveFileStandby | ExtendFileStandby | ReportRefresh
 CleanupCommand = RemoveVolume | ReportCleanup

@@ -43,7 +43,7 @@ from consensus.state.handlers.results_and_validation import (
 from consensus.state.queries.secrets.own_secrets import public_id
 from consensus.state.records.access import AuditRecord
 from consensus.state.records.outcome import Outcome
-from consensus.state.schema_changes import SchemaGate
+from consensus.state.schema_changes import SchemaChange
 from orca.model.ids import LogIndex, ServiceId, display_name
 from orca.model.restores.views import VolumeSource
 from orca.model.secrets.references import is_internal
@@ -88,7 +88,7 @@ def apply_audit_event(command: RecordAuditEvent) -> HandlerResult:
 
 def token_label(state: ClusterState, command: Command) -> str:
     """Return the name of the API token that `command` creates or revokes, if any. Call it before that is applied."""
-    if state.schema < SchemaGate.TOKEN_SUBJECTS:
+    if state.schema < SchemaChange.TOKEN_SUBJECTS:
         return ""
     if isinstance(command, CreateApiToken):
         return command.name
@@ -108,10 +108,10 @@ def record_audit(
     subject = subject_of(command)
     if token and isinstance(command, CreateApiToken | RevokeApiToken):
         subject = f"token {token} ({command.token})"
-    if isinstance(command, SwitchProject) and state.schema >= SchemaGate.SWITCHOVER_SUBJECTS:
+    if isinstance(command, SwitchProject) and state.schema >= SchemaChange.SWITCHOVER_SUBJECTS:
         node = state.nodes.get(command.node)
         subject = f"project {command.project} to {command.node if node is None else node.name}"
-    if state.schema >= SchemaGate.DATA_SUBJECTS:
+    if state.schema >= SchemaChange.DATA_SUBJECTS:
         subject = _with_data_source(command, subject)
 
     tag = type(command).__struct_config__.tag

@@ -18,7 +18,7 @@ from consensus.state.queries.services.releases import services_of
 from consensus.state.records.failover import EMPTIED, UNATTACHED, Deletion, FailoverGroup, FailoverPhase
 from consensus.state.records.volume_transfers import Cleanup, LeftoverRecord
 from consensus.state.records.volumes import VolumeLocation, VolumeRecord
-from consensus.state.schema_changes import SchemaGate
+from consensus.state.schema_changes import SchemaChange
 from orca.model.ids import ProjectName, StateRevision
 from orca.model.restores.views import UNDO_MS
 from orca.model.units import WallMs
@@ -101,7 +101,7 @@ def put_failover_group(state: ClusterState, group: FailoverGroup, at_ms: WallMs)
 def _snapshot_expiry(state: ClusterState, group: FailoverGroup, now_ms: WallMs) -> WallMs | None:
     """Return when the last snapshot of volumes that a deploy takes out of the pool expires; None if none is kept."""
     project = group.project
-    if state.schema < SchemaGate.HISTORY_AFTER_DEPLOYS or project in state.project_copies:
+    if state.schema < SchemaChange.HISTORY_AFTER_DEPLOYS or project in state.project_copies:
         return None
     if not services_of(state, project):
         return None

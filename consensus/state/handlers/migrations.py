@@ -18,7 +18,7 @@ from consensus.state.queries.ingress.approvals import derived_approvals
 from consensus.state.queries.ingress.open_ports import keep_present_ports_open
 from consensus.state.queries.services.host_ties import choose_home
 from consensus.state.records.access import ApiTokenRecord, SsoUserRecord
-from consensus.state.schema_changes import SchemaGate
+from consensus.state.schema_changes import SchemaChange
 from orca.model.replicas.allocation import DesiredStatus
 from orca.model.units import WallMs
 
@@ -27,19 +27,19 @@ _WORD: Final = re.compile(r"[a-z0-9-]+")
 
 def migrate(state: ClusterState, schema: int, at_ms: WallMs) -> None:
     """Move `state` to `schema`, and derive the records that its present schema lacks."""
-    if state.schema < SchemaGate.APPROVALS <= schema:
+    if state.schema < SchemaChange.APPROVALS <= schema:
         _store_approvals(state)
-    if state.schema < SchemaGate.SSO_SUBJECTS <= schema:
+    if state.schema < SchemaChange.SSO_SUBJECTS <= schema:
         _store_owners(state)
-    if state.schema < SchemaGate.TEAM_PREVIEWS <= schema:
+    if state.schema < SchemaChange.TEAM_PREVIEWS <= schema:
         _store_independent_projects(state, at_ms)
-    if state.schema < SchemaGate.FIREWALLED_PORTS <= schema:
+    if state.schema < SchemaChange.FIREWALLED_PORTS <= schema:
         keep_present_ports_open(state)
 
     # The steps below use the handlers' own functions, which follow the rules of the active schema.
     state.schema = schema
     _pin_volumes(state)
-    if schema >= SchemaGate.HOST_HOMES:
+    if schema >= SchemaChange.HOST_HOMES:
         _store_homes(state)
         state.settings = replace(state.settings, upgraded_at_ms=at_ms)
 
@@ -103,7 +103,7 @@ def _texts_that_name_projects(state: ClusterState) -> Iterator[str]:
 
 def _pin_volumes(state: ClusterState) -> None:
     """Pin the bind mounts of running replicas. Of two in one slot, the newer wins."""
-    first_wins = state.schema >= SchemaGate.VOLUME_IDENTITY
+    first_wins = state.schema >= SchemaChange.VOLUME_IDENTITY
     allocations = sorted(state.allocations.values(), key=lambda one: (one.created_at_ms, one.id), reverse=first_wins)
     for allocation in allocations:
         if allocation.desired is DesiredStatus.RUNNING:

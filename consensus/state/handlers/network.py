@@ -16,7 +16,7 @@ from consensus.state.handlers.results_and_validation import (
     touch,
 )
 from consensus.state.records.nodes import NodeRecord, TunnelEndpoint
-from consensus.state.schema_changes import SchemaGate
+from consensus.state.schema_changes import SchemaChange
 from orca.model.ids import StateRevision
 from orca.model.nodes.facts import Transport
 
@@ -50,7 +50,7 @@ def claim_subnet(state: ClusterState, at: StateRevision, command: ClaimSubnet) -
 
 def retire_subnets(state: ClusterState, record: NodeRecord) -> None:
     """Remember the subnets of a node that is being removed, so that they are claimed last."""
-    if state.schema >= SchemaGate.RETIRED_SUBNETS:
+    if state.schema >= SchemaChange.RETIRED_SUBNETS:
         state.retired_subnets.update(dict.fromkeys(record.subnets, record.id))
         for oldest in list(state.retired_subnets)[:-RETIRED_SUBNETS_KEPT]:
             del state.retired_subnets[oldest]

@@ -36,7 +36,7 @@ from consensus.state.handlers.volume_moves import end_transfers
 from consensus.state.handlers.volumes.locations import lose_volumes
 from consensus.state.queries.volumes.locations import volumes_on
 from consensus.state.records.nodes import CertificateRecord, DrainRecord, NodeRecord, RevokedNode
-from consensus.state.schema_changes import SchemaGate
+from consensus.state.schema_changes import SchemaChange
 from orca.model.access.roles_and_ca_states import NodeRole
 from orca.model.ids import NodeId, StateRevision
 from orca.model.nodes.facts import NodeAvailability
@@ -286,7 +286,7 @@ def unfinished_replicas(state: ClusterState, node: NodeId) -> int:
     for replica in state.allocation_table.of_node(node).values():
         if replica.desired is DesiredStatus.RUNNING:
             has_finished = any(result.allocation == replica.id for result in state.services[replica.service].results)
-            if not has_finished or state.schema < SchemaGate.FINISHED_REPLICAS:
+            if not has_finished or state.schema < SchemaChange.FINISHED_REPLICAS:
                 count += 1
     return count
 

@@ -16,7 +16,7 @@ from consensus.state.queries.services.succession import remember_nodes
 from consensus.state.queries.volume_transfers import barred_nodes
 from consensus.state.queries.volumes.locations import has_home_elsewhere
 from consensus.state.records.services import RemovedSpec
-from consensus.state.schema_changes import SchemaGate
+from consensus.state.schema_changes import SchemaChange
 from orca.model.ids import StateRevision
 from orca.model.nodes.rebalancing import Rebalancing
 from orca.model.replicas.allocation import Allocation, DesiredStatus
@@ -40,7 +40,7 @@ def apply_plan(state: ClusterState, at: StateRevision, plan: CommitPlan) -> Hand
     for move in plan.moves:
         one = state.allocations[move.allocation]
         state.allocations[one.id] = msgspec.structs.replace(one, moves_to=move.node)
-    is_repair = state.schema >= SchemaGate.HOST_HOMES and state.settings.rebalancing is Rebalancing.NEVER
+    is_repair = state.schema >= SchemaChange.HOST_HOMES and state.settings.rebalancing is Rebalancing.NEVER
     if (plan.moves and not is_repair) or plan.is_balanced:
         settings = msgspec.structs.replace(state.settings, is_moving=not plan.is_balanced, moved_at_ms=plan.at_ms)
         if plan.is_balanced and settings.rebalancing is Rebalancing.ONCE:
@@ -84,7 +84,7 @@ def _check(state: ClusterState, plan: CommitPlan) -> None:
                 raise CommandRejected(
                     "conflict", f"the plan places {placement.id} on {placement.node}, which {reason} ({volume.label})"
                 )
-        if state.schema >= SchemaGate.VOLUME_IDENTITY and has_home_elsewhere(state, placement, revision.spec):
+        if state.schema >= SchemaChange.VOLUME_IDENTITY and has_home_elsewhere(state, placement, revision.spec):
             raise CommandRejected("conflict", f"the plan places {placement.id} on {placement.node}, away from its data")
     for allocation in (
         *plan.stops,
@@ -154,7 +154,7 @@ def _update_rollout(state: ClusterState, update: RolloutUpdate, at_ms: WallMs) -
         is_paused=record.rollout.is_paused and not is_complete,
         upcoming=record.rollout.upcoming if update.state is RolloutState.PROGRESSING else (),
     )
-    if state.schema >= SchemaGate.FUTURE_TIMES and is_in_future(rollout.started_at_ms, at_ms):
+    if state.schema >= SchemaChange.FUTURE_TIMES and is_in_future(rollout.started_at_ms, at_ms):
         rollout = msgspec.structs.replace(rollout, started_at_ms=at_ms)
     changed = msgspec.structs.replace(record, rollout=rollout)
     changed = state.services[record.id] = with_completed_release(changed, at_ms) if is_complete else changed

@@ -23,7 +23,7 @@ from consensus.state.handlers.secrets import apply_secret
 from consensus.state.handlers.services import apply_service
 from consensus.state.handlers.volumes.cleanup import apply_cleanup, check_transfer_id
 from consensus.state.queries.previews.status import is_in_use, secrets_in, volumes_in
-from consensus.state.schema_changes import SchemaGate
+from consensus.state.schema_changes import SchemaChange
 from orca.model.ids import LogIndex, ProjectName, RequestId, StateRevision
 from orca.model.restores.views import RestorePhase
 from orca.model.units import WallMs
@@ -62,7 +62,7 @@ def _mark_expired(state: ClusterState, project: ProjectName, at_ms: WallMs) -> N
 
 def _remember_expiry(state: ClusterState, project: ProjectName, at_ms: WallMs) -> None:
     """Keep the name, so that `orca down` can tell a preview that has expired from a mistyped project."""
-    if state.schema < SchemaGate.EXPIRED_PREVIEWS:
+    if state.schema < SchemaChange.EXPIRED_PREVIEWS:
         return
     expired = state.expired_copies
     expired[project] = at_ms

@@ -6,7 +6,7 @@ import msgspec
 
 from consensus.state.cluster import ClusterState
 from consensus.state.records.leases import LeaseRecord
-from consensus.state.schema_changes import SchemaGate
+from consensus.state.schema_changes import SchemaChange
 from orca.model.deploys.requests import ServiceChange
 from orca.model.ids import SecretId, StateRevision
 from orca.model.units import is_in_future
@@ -74,7 +74,7 @@ def check_capacity(what: str, present: int, most: int, remedy: str) -> None:
 
 def is_claim_held(since_ms: int, duration_ms: int, now_ms: int, schema: int) -> bool:
     """Return whether a claim still lasts. One that a wrong clock has dated in the future does not."""
-    is_misdated = schema >= SchemaGate.FUTURE_TIMES and is_in_future(since_ms, now_ms)
+    is_misdated = schema >= SchemaChange.FUTURE_TIMES and is_in_future(since_ms, now_ms)
     return now_ms < since_ms + duration_ms and not is_misdated
 
 

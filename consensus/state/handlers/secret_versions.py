@@ -20,7 +20,7 @@ from consensus.state.queries.secrets.own_secrets import stored_id
 from consensus.state.queries.secrets.pins import Pins, find_version, pins_of, present_pins, replica_pins
 from consensus.state.records.secrets import DataKeyRecord, SecretRecord
 from consensus.state.records.services import RevisionRecord, SecretPin, ServiceRecord
-from consensus.state.schema_changes import SchemaGate
+from consensus.state.schema_changes import SchemaChange
 from orca.model.ids import SecretId, StateRevision
 from orca.model.replicas.allocation import DesiredStatus
 from orca.model.secrets.references import secrets_of, split_secret_id
@@ -69,7 +69,7 @@ def check_entry(state: ClusterState, entry: EncryptedEntry) -> None:
         raise CommandRejected("invalid_request", f"invalid secret ID {entry.secret}: expected <project>/<name>")
     require_data_key(state, entry.key_version)
     bytes_max = CIPHERTEXT_BYTES_MAX
-    if state.schema >= SchemaGate.REMEMBERED_INPUTS and entry.secret.endswith(SECRET_SUFFIX):
+    if state.schema >= SchemaChange.REMEMBERED_INPUTS and entry.secret.endswith(SECRET_SUFFIX):
         bytes_max = STORED_BYTES_MAX + CIPHERTEXT_BYTES_MIN
     if not CIPHERTEXT_BYTES_MIN <= len(entry.ciphertext) <= bytes_max:
         raise CommandRejected(
@@ -109,11 +109,11 @@ def new_versions(
 
 def make_present(state: ClusterState, versions: Sequence[SecretRecord]) -> None:
     """Make `versions` the present ones. No existing revision changes its values."""
-    if state.schema >= SchemaGate.SECRET_PINS and versions:
+    if state.schema >= SchemaChange.SECRET_PINS and versions:
         for record in _services_with_access(state, [one.id for one in versions]):
             _repin(state, record, lambda one: pins_of(state, one))
     for one in versions:
-        if state.schema >= SchemaGate.SECRET_PINS and (outgoing := state.secrets.get(one.id)) is not None:
+        if state.schema >= SchemaChange.SECRET_PINS and (outgoing := state.secrets.get(one.id)) is not None:
             state.secret_versions[outgoing.pin.key] = outgoing
         state.secret_versions.pop(one.pin.key, None)
         state.secrets[one.id] = one
@@ -129,7 +129,7 @@ def rotate_without_rollout(state: ClusterState, secrets: Collection[SecretId]) -
             name: pin for name, pin in present if pin.secret in secrets and name not in rolled_out
         }
 
-    for record in _services_with_access(state, secrets) if state.schema >= SchemaGate.SECRET_PINS else ():
+    for record in _services_with_access(state, secrets) if state.schema >= SchemaChange.SECRET_PINS else ():
         _repin(state, record, rotated)
 
 
@@ -191,7 +191,7 @@ def settle_secret_versions(state: ClusterState, at: StateRevision, command: Comm
     if isinstance(command, CommitPlan):
         for update in command.rollouts:
             record = state.services.get(update.service)
-            if record is None or (record.is_stopped and state.schema >= SchemaGate.STOPPED_BASE):
+            if record is None or (record.is_stopped and state.schema >= SchemaChange.STOPPED_BASE):
                 continue  # a stop is no proof that the new value works
             if record.current.secrets and record.rollout.state is RolloutState.COMPLETED:
                 _complete_rotations(state, record)

@@ -79,7 +79,7 @@ from consensus.state.records.services import (
     SecretPin,
     ServiceRecord,
 )
-from consensus.state.schema_changes import SchemaGate
+from consensus.state.schema_changes import SchemaChange
 from orca.model.deploys.requests import ChangeAction, ServiceChange
 from orca.model.ids import ProjectName, ServiceId, StateRevision, display_name
 from orca.model.secrets.references import is_internal
@@ -253,7 +253,7 @@ def roll_out_secret_users(
     changes = []
     for record in list(state.services.values()) if changed else ():
         pins = changed_pins(state, record, changed)
-        if not pins or (record.is_stopped and state.schema < SchemaGate.SECRET_PINS):
+        if not pins or (record.is_stopped and state.schema < SchemaChange.SECRET_PINS):
             continue
         template = f"{record.current.template.partition('+')[0]}+s{at}"
         cause = "secret " + ", ".join(sorted(pins, key=lambda name: pins[name].secret))
@@ -284,7 +284,7 @@ def _template_with_secrets(
     """Return the template of a deploy. Replicas follow their template, so one never stands for two sets of values."""
     template, base = _next_template(state, record, entry), record.base
     others = [one for one in record.revisions if not has_same_secrets(state, one, entry.spec, pins)]
-    if state.schema < SchemaGate.SECRET_PINS or not others:
+    if state.schema < SchemaChange.SECRET_PINS or not others:
         return template
     is_undo = record.current in others and record.rollout.state is not RolloutState.COMPLETED
     if is_undo and base is not None and base not in others and base.template.partition("+")[0] == entry.template:

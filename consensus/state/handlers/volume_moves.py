@@ -19,7 +19,7 @@ from consensus.state.commands.volume_transfers import (
     FinishMove,
     MoveCommand,
     MoveVolume,
-    PromoteStandby,
+    PromoteFileStandby,
     ReportMoveProgress,
     SwitchOwner,
 )
@@ -35,13 +35,18 @@ from consensus.state.handlers.results_and_validation import (
     touch_plans,
 )
 from consensus.state.handlers.volumes.cleanup import add_leftovers, check_transfer_id
-from consensus.state.handlers.volumes.file_standbys import check_vacant, drop_standby, require_copyable, require_standby
+from consensus.state.handlers.volumes.file_standbys import (
+    check_vacant,
+    drop_file_standby,
+    require_copyable,
+    require_file_standby,
+)
 from consensus.state.handlers.volumes.locations import hand_over
-from consensus.state.queries.volume_transfers import BEFORE_SWITCH, active_moves, standbys_of
+from consensus.state.queries.volume_transfers import BEFORE_SWITCH, active_moves, file_standbys_of
 from consensus.state.queries.volumes.groups import added_volumes, allocations_using, outermost, owners
 from consensus.state.queries.volumes.links import move_conflict
-from consensus.state.records.volume_transfers import Cleanup, MoveRecord, Replica, StandbyRecord, VolumeRef
-from consensus.state.schema_changes import SchemaGate
+from consensus.state.records.volume_transfers import Cleanup, FileStandbyRecord, MoveRecord, Replica, VolumeRef
+from consensus.state.schema_changes import SchemaChange
 from orca.model.ids import NodeId, StateRevision
 from orca.model.replicas.allocation import DesiredStatus
 from orca.model.units import WallMs
@@ -56,7 +61,7 @@ def apply_move(state: ClusterState, at: StateRevision, command: MoveCommand) -> 
     match command:
         case MoveVolume():
             _begin_move(state, command)
-        case PromoteStandby():
+        case PromoteFileStandby():
             _begin_promotion(state, command)
         case ReportMoveProgress():
             move = _in_phase(state, command.move, MovePhase.COPYING)
@@ -128,9 +133,9 @@ def _begin_move(state: ClusterState, command: MoveVolume) -> None:
     _add(state, _new_move(command.move, group.volumes, (command.source, command.target), names, command.at_ms))
 
 
-def _begin_promotion(state: ClusterState, command: PromoteStandby) -> None:
+def _begin_promotion(state: ClusterState, command: PromoteFileStandby) -> None:
     check_transfer_id(state, command.move)
-    standby = require_standby(state, command.standby)
+    standby = require_file_standby(state, command.standby)
     if standby.data_at_ms is None:
         raise CommandRejected("conflict", f"the standby on {standby.target_name} has no complete copy to promote")
     if moves := [one for one in active_moves(state, standby.volume_ids) if one.phase in BEFORE_SWITCH]:
@@ -194,7 +199,7 @@ def _check_unchanged(state: ClusterState, move: MoveRecord) -> None:
 
 
 def _check_unlinked(state: ClusterState, volumes: frozenset[str], source: NodeId) -> None:
-    if state.schema >= SchemaGate.VOLUME_IDENTITY and (conflict := move_conflict(state, volumes, source)):
+    if state.schema >= SchemaChange.VOLUME_IDENTITY and (conflict := move_conflict(state, volumes, source)):
         raise CommandRejected("conflict", conflict)
 
 
@@ -235,7 +240,7 @@ def _switch(state: ClusterState, move: MoveRecord, command: SwitchOwner) -> None
             del state.allocations[one.id]
     forget_removed(state)
     hand_over(state, command.fingerprints, move.source, move.target, command.at_ms)
-    for number, standby in enumerate(standbys_of(state, move.volume_ids, move.source)):
+    for number, standby in enumerate(file_standbys_of(state, move.volume_ids, move.source)):
         _follow(state, standby, move, f"{move.id}s{number}", command.at_ms)
     if move.standby:
         add_leftovers(state, move.id, move.volumes, move.source, Cleanup.SET_ASIDE, command.at_ms)
@@ -244,11 +249,11 @@ def _switch(state: ClusterState, move: MoveRecord, command: SwitchOwner) -> None
     _put(state, replace(move, phase=MovePhase.STARTING, changed_at_ms=command.at_ms, data_at_ms=command.data_at_ms))
 
 
-def _follow(state: ClusterState, standby: StandbyRecord, move: MoveRecord, new_id: str, at_ms: WallMs) -> None:
+def _follow(state: ClusterState, standby: FileStandbyRecord, move: MoveRecord, new_id: str, at_ms: WallMs) -> None:
     """Point a standby at the new owner. If that is its own node, the two nodes swap roles under `new_id`."""
     followed = replace(standby, source=move.target, source_name=move.target_name)
     if standby.target == move.target:
-        drop_standby(state, standby, at_ms)
+        drop_file_standby(state, standby, at_ms)
         followed = replace(
             followed,
             id=new_id,

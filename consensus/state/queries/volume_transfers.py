@@ -4,7 +4,7 @@ from collections.abc import Collection
 from typing import Final
 
 from consensus.state.cluster import ClusterState
-from consensus.state.records.volume_transfers import MoveRecord, StandbyRecord
+from consensus.state.records.volume_transfers import FileStandbyRecord, MoveRecord
 from orca.model.ids import NodeId
 from orca.model.units import WallMs
 from orca.model.volumes.views import MovePhase
@@ -20,7 +20,9 @@ def active_moves(state: ClusterState, volumes: Collection[str]) -> list[MoveReco
     ]
 
 
-def standbys_of(state: ClusterState, volumes: Collection[str], source: NodeId | None = None) -> list[StandbyRecord]:
+def file_standbys_of(
+    state: ClusterState, volumes: Collection[str], source: NodeId | None = None
+) -> list[FileStandbyRecord]:
     """Return the standbys of any of `volumes`, optionally only of the data on `source`."""
     return [
         one
@@ -29,9 +31,9 @@ def standbys_of(state: ClusterState, volumes: Collection[str], source: NodeId | 
     ]
 
 
-def standby_conflict(state: ClusterState, volumes: Collection[str], source: NodeId, target: NodeId) -> str:
+def file_standby_conflict(state: ClusterState, volumes: Collection[str], source: NodeId, target: NodeId) -> str:
     """Describe a standby on `target` of other data under one of these names; empty if there is none."""
-    for one in standbys_of(state, volumes):
+    for one in file_standbys_of(state, volumes):
         if one.target == target and one.source != source:
             return f"{one.target_name} keeps the standby of the volume on {one.source_name}"
     return ""
@@ -45,7 +47,7 @@ def switching_volumes(state: ClusterState) -> frozenset[tuple[NodeId, str]]:
 
 def barred_nodes(state: ClusterState, volume: str) -> dict[NodeId, str]:
     """Return the nodes on which a replica must not open `volume` now, each with the reason."""
-    found = {one.target: "keeps its standby" for one in standbys_of(state, (volume,))}
+    found = {one.target: "keeps its standby" for one in file_standbys_of(state, (volume,))}
     for move in active_moves(state, (volume,)):
         if move.phase in BEFORE_SWITCH:
             found[move.target] = "is receiving it"
@@ -57,6 +59,6 @@ def barred_nodes(state: ClusterState, volume: str) -> dict[NodeId, str]:
     return found
 
 
-def stale_at_ms(standby: StandbyRecord) -> WallMs:
+def stale_at_ms(standby: FileStandbyRecord) -> WallMs:
     """Return when a standby counts as stale: after it has missed a refresh, with a margin for slow ones."""
     return WallMs((standby.data_at_ms or standby.since_ms) + 2 * standby.interval_ms + STALE_MARGIN_MS)

@@ -71,7 +71,7 @@ class MoveRecord(Transfer, frozen=True, kw_only=True):
     last_write_at_ms: WallMs | None = None
 
 
-class StandbyRecord(Transfer, frozen=True, kw_only=True):
+class FileStandbyRecord(Transfer, frozen=True, kw_only=True):
     """A periodically refreshed copy, which has everything that was written before `data_at_ms`.
 
     `requests` counts the refreshes that users asked for, and `served` is the last of them that has ended.

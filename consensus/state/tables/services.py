@@ -119,6 +119,6 @@ def route_claims(record: ServiceRecord) -> list[Hashable]:
     return [route.claim for route in record.spec.routes]
 
 
-def declares_standby(record: ServiceRecord) -> bool:
+def declares_file_standby(record: ServiceRecord) -> bool:
     """Return whether the service has a `standby` setting."""
     return record.spec.standby is not None

@@ -7,7 +7,7 @@ from consensus.scheduler.placement.node_snapshot import snapshot_nodes
 from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.queries.backups import history_command, restore_hold, volume_backups
 from consensus.state.queries.replicated_data.lookup import failover_group_of, group_of_service, replicated_data
-from consensus.state.queries.volume_transfers import active_moves, barred_nodes, standbys_of
+from consensus.state.queries.volume_transfers import active_moves, barred_nodes, file_standbys_of
 from consensus.state.queries.volumes.groups import owners
 from consensus.state.queries.volumes.locations import data_nodes, slots_of
 from consensus.state.queries.volumes.sharing import holder_name
@@ -40,7 +40,7 @@ def recovery_advice(state: ClusterState, service: ServiceRecord, alive: Mapping[
             return ""
         advice = _advice(state, spec, node, volumes, alive)
         could_fail_over = not spec.fails_over and spec.project not in state.project_copies
-        if could_fail_over and not standbys_of(state, [volume.id for volume in volumes]):
+        if could_fail_over and not file_standbys_of(state, [volume.id for volume in volumes]):
             advice += f" Once it runs again, {FAILOVER_SETTING} lets it survive the next failure by itself."
         return advice
     return ""

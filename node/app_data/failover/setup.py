@@ -8,7 +8,7 @@ from node.app_data.history.rpc import FindSnapshot, history_rpc
 from node.app_data.pool.context import PoolContext
 from node.app_data.pool.file_system import PoolLocation
 from node.app_data.pool_members.driver import PoolDriver
-from node.app_data.pool_members.start_guard import StartGate
+from node.app_data.pool_members.start_guard import StartGuard
 from node.app_data.replication.confirmation import Confirmations
 from node.app_data.replication.permits.exact_check import ExactCheck
 from node.app_data.replication.permits.grants import Grants
@@ -30,7 +30,7 @@ from orca.model.ids import ProjectName
 class Failover:
     """The pool's services for the rest of the node.
 
-    `gate_changed` is called after a change to `gate`. The ingress calls `confirm` before it releases a response.
+    `guard_changed` is called after a change to `gate`. The ingress calls `confirm` before it releases a response.
     """
 
     def __init__(
@@ -41,8 +41,8 @@ class Failover:
         *,
         restores: RestoreLocks,
         ownership: OwnershipCheck,
-        gate: StartGate,
-        gate_changed: Callable[[], None],
+        gate: StartGuard,
+        guard_changed: Callable[[], None],
     ) -> None:
         settings = node.config.failover
         changed = Wakeup()
@@ -65,7 +65,7 @@ class Failover:
             shared,
             self.location,
             gate,
-            gate_changed=gate_changed,
+            guard_changed=guard_changed,
             report=lambda pool: cluster.local_node.update(pool=pool),
         )
 

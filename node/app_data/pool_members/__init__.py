@@ -3,7 +3,7 @@
 `driver` opens the `pool` and runs a `member` for each group that names this node. A member stores each version of its
 group before it acts on it, and never goes back to an earlier one. It always keeps its `history` and serves offers
 (`replication`). While it is the owner, it also sends snapshots and runs an `ownership`, which mounts, changes and
-restores the volumes. `start_gate` holds replicas back until their volumes are mounted. `preparation` fetches what a
+restores the volumes. `start_guard` holds replicas back until their volumes are mounted. `preparation` fetches what a
 standby needs to take over, and gathers a project's volumes on its owner.
 
 Two rules protect the data when the owner changes:

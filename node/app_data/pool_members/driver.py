@@ -24,7 +24,7 @@ from node.app_data.pool.preview_budgets import PreviewBudgets
 from node.app_data.pool.set_aside import SetAsideArea, SetAsideNote, entry_name
 from node.app_data.pool.volume_changes import running_replicas
 from node.app_data.pool_members.member import Member
-from node.app_data.pool_members.start_guard import StartGate, must_stop_writers
+from node.app_data.pool_members.start_guard import StartGuard, must_stop_writers
 from node.app_data.replication.confirmation import OnProgress
 from node.app_data.replication.messages import Offer, read_offer
 from node.app_data.replication.record_changes import rejection_of
@@ -52,22 +52,22 @@ HUNG: Final = "its disk does not respond"
 
 
 class PoolDriver:
-    """Runs the pool and its members. `report` publishes their state, and `gate_changed` follows a change to `gate`."""
+    """Runs the pool and its members. `report` publishes their state, and `guard_changed` follows a change to `guard`."""
 
     def __init__(
         self,
         shared: PoolContext,
         location: PoolLocation,
-        gate: StartGate,
+        guard: StartGuard,
         *,
-        gate_changed: Callable[[], None],
+        guard_changed: Callable[[], None],
         report: Callable[[PoolReport], None],
     ) -> None:
         self._shared = shared
         self._context = shared.transfers
         self._location = location
-        self._gate = gate
-        self._gate_changed = gate_changed
+        self._guard = guard
+        self._guard_changed = guard_changed
         self._report = report
         self._changed = shared.changed
         self.backup_snapshots = BackupSnapshots(
@@ -355,8 +355,8 @@ class PoolDriver:
         context.record(EventKind.VOLUME_SET_ASIDE, message, Severity.WARNING, subject=volume.id)
 
     def _publish(self) -> None:
-        """Update the start gate, and publish the pool's report if it has changed."""
-        self._update_gate()
+        """Update the start guard, and publish the pool's report if it has changed."""
+        self._update_guard()
         member_reports = self._member_reports()
         known = self._published or PoolReport()
         published = PoolReport(
@@ -391,7 +391,7 @@ class PoolDriver:
                 reports.setdefault(group.project, msgspec.structs.replace(report, warning=warning))
         return reports
 
-    def _update_gate(self) -> None:
+    def _update_guard(self) -> None:
         now = trio.current_time()
         mounted = {}
         isolated = set()
@@ -409,12 +409,12 @@ class PoolDriver:
         stopped = () if self._budgets is None else self._budgets.stopped
         over_budget = {project: self._writers(project) for project in stopped}
 
-        gate = self._gate
-        if mounted != gate.mounted or isolated != gate.isolated or over_budget != gate.over_budget:
-            gate.mounted = mounted
-            gate.isolated = isolated
-            gate.over_budget = over_budget
-            self._gate_changed()
+        guard = self._guard
+        if mounted != guard.mounted or isolated != guard.isolated or over_budget != guard.over_budget:
+            guard.mounted = mounted
+            guard.isolated = isolated
+            guard.over_budget = over_budget
+            self._guard_changed()
 
 
 def _steady(size_bytes: int, published_bytes: int) -> int:

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from consensus.failover.ownership import is_versioned_in
 from consensus.state.queries.updates.status import running_update
 from consensus.state.records.failover import FailoverGroup, FailoverPhase
-from consensus.state.schema_changes import SchemaGate
+from consensus.state.schema_changes import SchemaChange
 from node.app_data.history.keeper import HistoryKeeper
 from node.app_data.pool import subvolumes
 from node.app_data.pool.context import PoolContext
@@ -320,7 +320,7 @@ class Member:
         self._live_position = position
 
     def _knows_patches(self) -> bool:
-        return self._context.state.schema >= SchemaGate.PATCHES
+        return self._context.state.schema >= SchemaChange.PATCHES
 
     async def _adopt(self, group: FailoverGroup) -> None:
         """Store a later version of the group, after ending what it no longer allows."""

@@ -60,7 +60,7 @@ def hold_back_unstored(
     return restricted
 
 
-class StartGate:
+class StartGuard:
     """Holds back or stops this node's replicas. The driver keeps `mounted`, `isolated` and `over_budget` current."""
 
     def __init__(self, node: NodeId) -> None:

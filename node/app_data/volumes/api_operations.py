@@ -11,7 +11,7 @@ from consensus.state.commands import AcceptEmptyVolumes, ReserveVolumes
 from consensus.state.handlers.volumes.locations import give_up_losses, reserve_volumes
 from consensus.state.queries.volumes.groups import is_inside
 from consensus.state.queries.volumes.locations import describe_losses, losses_of
-from consensus.state.schema_changes import SchemaGate
+from consensus.state.schema_changes import SchemaChange
 from node.app_data.volumes.bind_path_inspection import Findings
 from node.app_data.volumes.bind_planner import StoragePlan, bind_paths, plan_storage
 from node.app_data.volumes.external_volume_planner import plan_links, survey_keys, without_exact_names
@@ -68,7 +68,7 @@ class StorageService:
         return DirectoriesReply(
             directories=tuple(directories),
             is_preview=project in state.project_copies,
-            updates_files=state.schema >= SchemaGate.SENT_FILES,
+            updates_files=state.schema >= SchemaChange.SENT_FILES,
         )
 
     async def plan(

@@ -8,21 +8,21 @@ from consensus.state.cluster import ClusterState
 from consensus.state.commands.volume_transfers import (
     CancelMove,
     MoveVolume,
-    PromoteStandby,
-    RemoveStandby,
+    PromoteFileStandby,
+    RemoveFileStandby,
     RemoveVolume,
-    SetStandby,
+    SetFileStandby,
 )
 from consensus.state.handlers.results_and_validation import CommandRejected
 from consensus.state.handlers.volumes.file_standbys import require_copyable
 from consensus.state.queries.access.preview_names import is_within
 from consensus.state.queries.replicated_data.lookup import failover_group_of, transfer_conflict
-from consensus.state.queries.volume_transfers import BEFORE_SWITCH, active_moves, standbys_of
+from consensus.state.queries.volume_transfers import BEFORE_SWITCH, active_moves, file_standbys_of
 from consensus.state.queries.volumes.declared_file_standbys import declaring_service
 from consensus.state.queries.volumes.groups import VolumeGroup, added_volumes, group_of, owners
 from consensus.state.queries.volumes.links import move_conflict, removal_conflict
 from consensus.state.queries.volumes.sharing import Sharing, holder_name, sharing_of
-from consensus.state.records.volume_transfers import StandbyRecord
+from consensus.state.records.volume_transfers import FileStandbyRecord
 from consensus.state.records.volumes import VolumeRecord
 from node.app_data.volumes.transfer.context import TransferContext
 from node.app_data.volumes.volume_inventory import Inventory, InventoryRequest, VolumeInventory
@@ -124,10 +124,10 @@ class VolumeOperations:
             }
             if not is_same or (declared.to is not None and request.to not in {None, declared.to}):
                 raise _declared_by(record.id)
-        await self.apply_standby(volume, request, by)
+        await self.apply_file_standby(volume, request, by)
         return self._reply(volume)
 
-    async def apply_standby(self, volume: str, request: StandbyRequest, by: Author) -> None:
+    async def apply_file_standby(self, volume: str, request: StandbyRequest, by: Author) -> None:
         """Commit a standby's settings, whether an operator or a service's `standby` gives them."""
         state, group = self._context.state, self._group(volume, request.source)
         for service, _ in group.replicas:
@@ -136,7 +136,7 @@ class VolumeOperations:
                     f"{display_name(service)} is a Wasm service, which cannot be paused for a consistent copy",
                     hint="use volume backups instead",
                 )
-        old = next(iter(standbys_of(state, group.volume_ids, group.node)), None)
+        old = next(iter(file_standbys_of(state, group.volume_ids, group.node)), None)
         kept = old.target if old is not None and old.target in state.nodes else None
         target, reason = (kept, "") if request.to is None else (find_node(state, request.to).id, "")
         if target is None:
@@ -148,7 +148,7 @@ class VolumeOperations:
             require_copyable(state, volume, group.node, target)
         except CommandRejected as error:
             raise ConflictError(error.message) from error
-        command = SetStandby(
+        command = SetFileStandby(
             **self._proposer.stamp(by, request.request_id),
             volume=volume,
             standby=self._context.ids.fresh(),
@@ -167,7 +167,7 @@ class VolumeOperations:
             if group is not None and (record := declaring_service(self._context.state, group)) is not None:
                 raise _declared_by(record.id)
             await self._proposer.commit(
-                RemoveStandby(**self._proposer.stamp(by, request.request_id), volume=volume, standby=standby.id)
+                RemoveFileStandby(**self._proposer.stamp(by, request.request_id), volume=volume, standby=standby.id)
             )
         return self._reply(volume)
 
@@ -188,7 +188,7 @@ class VolumeOperations:
         if group is not None and (refusal := target_refusal(situation, group, standby.target)):
             raise ConflictError(f"cannot promote the file standby of volume {volume}: {refusal}")
         added = added_volumes(state, standby)
-        command = PromoteStandby(
+        command = PromoteFileStandby(
             **self._proposer.stamp(by, request.request_id),
             volume=volume,
             standby=standby.id,
@@ -203,7 +203,7 @@ class VolumeOperations:
         lacking = (f"the file standby lacks volume {one.label}, so its services stay blocked" for one in added)
         return self._reply(volume, (*lacking, *(() if is_lost else (warning,))))
 
-    async def _source_lacks_data(self, standby: StandbyRecord) -> bool:
+    async def _source_lacks_data(self, standby: FileStandbyRecord) -> bool:
         """Ask the owner: a loss is recorded only once a replica tries to start.
 
         A node that has just died does not respond, and gossip notices that while this waits.
@@ -345,9 +345,11 @@ class VolumeOperations:
         if refusal := target_refusal(situation, group, target):
             raise ConflictError(refusal)
 
-    def _standby(self, volume: str, source: str | None) -> StandbyRecord:
+    def _standby(self, volume: str, source: str | None) -> FileStandbyRecord:
         found = [
-            one for one in standbys_of(self._context.state, (volume,)) if source in {None, one.source, one.source_name}
+            one
+            for one in file_standbys_of(self._context.state, (volume,))
+            if source in {None, one.source, one.source_name}
         ]
         if len(found) > 1:
             names = ", ".join(one.source_name for one in found)

@@ -6,10 +6,10 @@ from consensus.scheduler.context import SchedulingContext
 from consensus.scheduler.moves.volume_moves import move_message
 from consensus.state.cluster import ClusterState
 from consensus.state.queries.replicated_data.lookup import failover_group_of, group_of_volumes
-from consensus.state.queries.volume_transfers import active_moves, stale_at_ms, standbys_of
+from consensus.state.queries.volume_transfers import active_moves, file_standbys_of, stale_at_ms
 from consensus.state.queries.volumes.links import removal_conflict
 from consensus.state.queries.volumes.sharing import describe_split, is_split
-from consensus.state.records.volume_transfers import Cleanup, LeftoverRecord, MoveRecord, StandbyRecord
+from consensus.state.records.volume_transfers import Cleanup, FileStandbyRecord, LeftoverRecord, MoveRecord
 from consensus.state.records.volumes import VolumeRecord
 from orca.model.ids import NodeId, ProjectName, ServiceId
 from orca.model.volumes.storage import Volume, volumes_of
@@ -69,7 +69,7 @@ def _locations(
     nodes = [*(one.node for one in record.locations), *(one.node for one in record.homes)]
     if found := [node for node, reported in sizes.items() if record.id in reported]:
         # These have a volume of that name only to hold a copy.
-        transfers = (*active_moves(state, (record.id,)), *standbys_of(state, (record.id,)))
+        transfers = (*active_moves(state, (record.id,)), *file_standbys_of(state, (record.id,)))
         holders = {node for one in transfers for node in (one.source, one.target)} | {one.node for one in leftovers}
         if (pool := failover_group_of(state, (record.id,))) is not None:
             holders.update(pool.standbys)
@@ -115,7 +115,7 @@ def _move_view(situation: SchedulingContext, move: MoveRecord) -> VolumeMoveView
     )
 
 
-def _standby_view(standby: StandbyRecord, now_ms: int) -> StandbyView:
+def _standby_view(standby: FileStandbyRecord, now_ms: int) -> StandbyView:
     return StandbyView(
         volumes=tuple(one.id for one in standby.volumes),
         source=standby.source_name,

@@ -16,7 +16,7 @@ from consensus.state.commands import Command, CreateJoinToken, RemoveNode, Revok
 from consensus.state.handlers.nodes import unfinished_replicas
 from consensus.state.queries.volumes.locations import volumes_on
 from consensus.state.records.nodes import NodeRecord
-from consensus.state.schema_changes import SchemaGate
+from consensus.state.schema_changes import SchemaChange
 from node.cluster.node_admin_and_placement import find_node
 from node.cluster.pki.cluster_ca import cross_sign, encode_key, make_authority
 from node.cluster.pki.data_keys import DataKeys
@@ -226,12 +226,12 @@ class PkiService:
             return notes  # the removal will be rejected
 
         users = {one for found in volumes.values() for one in found}
-        if state.schema < SchemaGate.STORAGE:
+        if state.schema < SchemaChange.STORAGE:
             # That state does not record the `VOLUME` of an image, and no other node has a container that shows it.
             users |= _containers_only_on(state, node)
         for service in sorted(one for one in users if not state.services[one].spec.is_global):
             name = display_name(service)
-            if state.schema >= SchemaGate.STORAGE:
+            if state.schema >= SchemaChange.STORAGE:
                 notes.append(f"{name} waits for its data; `orca status {name}` names the command that brings it back")
                 continue
             # A lost node has to go before a state of schema 1 can be migrated, and that state forgets its volumes.

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from consensus.state.commands import EncryptedEntry, PutSecrets, PutServices
 from consensus.state.queries.services.releases import services_of
 from consensus.state.records.services import ServiceRecord
-from consensus.state.schema_changes import SchemaGate
+from consensus.state.schema_changes import SchemaChange
 from node.cluster.secrets.encryption_interface import Vault
 from node.core.secrets.credential_masking import MASK
 from node.core.state.proposer import Proposer
@@ -61,7 +61,7 @@ class VariableStore:
 
     @property
     def _bytes_max(self) -> int:
-        return STORED_BYTES_MAX if self.proposer.state.schema >= SchemaGate.REMEMBERED_INPUTS else EARLIER_BYTES_MAX
+        return STORED_BYTES_MAX if self.proposer.state.schema >= SchemaChange.REMEMBERED_INPUTS else EARLIER_BYTES_MAX
 
     def _digest(self, secret: SecretId) -> str:
         record = self.proposer.state.secrets[secret]

@@ -27,7 +27,7 @@ def current_build() -> str:
     return digest.hexdigest()[:16]
 
 
-def start_gate(directory: Path, build: str) -> tuple[Path, socket.socket]:
+def start_guard(directory: Path, build: str) -> tuple[Path, socket.socket]:
     """Start a gate, and return its path and a connection to it. Raises OSError."""
     directory.mkdir(mode=0o700, exist_ok=True)
     path = directory.absolute() / f"{secrets.token_hex(4)}.sock"

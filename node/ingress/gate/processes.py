@@ -14,7 +14,7 @@ import trio
 from node.app_data.replication.permits.permit import Permit
 from node.core.tasks.callback_hooks import Hook
 from node.core.tasks.wakeup import Wakeup
-from node.ingress.gate.launcher import LOG_NAME, current_build, find_gates, start_gate
+from node.ingress.gate.launcher import LOG_NAME, current_build, find_gates, start_guard
 from node.ingress.gate.messages import (
     FOR_PACKETS,
     Adopt,
@@ -154,7 +154,7 @@ class GateProcesses:
 
     async def _start_another(self, nursery: trio.Nursery) -> None:
         try:
-            gate = _Gate(*await trio.to_thread.run_sync(start_gate, self._directory, self._build))
+            gate = _Gate(*await trio.to_thread.run_sync(start_guard, self._directory, self._build))
         except OSError as error:
             failure = f"the gate cannot start: {error}"
         else:

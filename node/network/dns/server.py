@@ -1,4 +1,4 @@
-"""Serve DNS over UDP and TCP. The daemon and the standby both run this."""
+"""Serve DNS over UDP and TCP. The daemon and the fallback server both run this."""
 
 import contextlib
 from collections.abc import Callable

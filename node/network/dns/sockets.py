@@ -1,4 +1,4 @@
-"""The DNS server's sockets, which pass from the daemon to the standby and back without closing."""
+"""The DNS server's sockets, which pass from the daemon to the fallback server and back without closing."""
 
 import contextlib
 import errno
@@ -15,7 +15,7 @@ from orca.errors import RuntimeUnavailableError
 PORT: Final = 353
 """Privileged, so that no ordinary user can take it, and not used by any common program."""
 HANDOVER_S: Final = 10.0
-"""The standby may still be starting."""
+"""The fallback server may still be starting."""
 ATTEMPTS_MAX: Final = 3
 _CREDENTIALS: Final = struct.Struct("3i")
 
@@ -69,10 +69,10 @@ class DnsSockets(NamedTuple):
 
 
 async def acquire_sockets(address: str) -> DnsSockets:
-    """Take the sockets for `address` from a standby, or open them. Raises RuntimeUnavailableError or OSError."""
+    """Take the sockets for `address` from a fallback server, or open them. Raises RuntimeUnavailableError or OSError."""
     # Like the ports, an abstract name belongs to the network namespace and ends with its last holder.
     control = f"\0orca-dns-{address}"
-    for _ in range(ATTEMPTS_MAX):  # a standby may be exiting
+    for _ in range(ATTEMPTS_MAX):  # a fallback server may be exiting
         if (received := await _request(control)) is not None:
             return received
         try:

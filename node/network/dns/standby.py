@@ -14,12 +14,12 @@ from typing import Final
 
 import trio
 
+from node.network.dns.fallback_launcher import DAEMON_RESUMED
 from node.network.dns.port_redirect import PortRedirect
 from node.network.dns.server import DnsServer
 from node.network.dns.snapshot import DnsSnapshot
 from node.network.dns.snapshot_file import has_running_container, load_snapshot
 from node.network.dns.sockets import DnsSockets
-from node.network.dns.standby_launcher import DAEMON_RESUMED
 
 CHECK_S: Final = 1.0
 

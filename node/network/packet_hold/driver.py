@@ -9,7 +9,7 @@ import structlog
 import trio
 
 from consensus.state.cluster import ClusterState
-from consensus.state.schema_changes import SchemaGate
+from consensus.state.schema_changes import SchemaChange
 from node.core.clock.polling import next_poll_at
 from node.core.state.observed_state_watch import WatchedObservedTable
 from node.core.tasks.callback_hooks import Hook
@@ -183,7 +183,7 @@ class PacketHold:
 
     async def _try_to_write(self, plan: Plan) -> None:
         # Until then this node may go back to 0.6.0, which would never remove the backstop.
-        has_backstop = self._state().schema >= SchemaGate.BACKSTOP
+        has_backstop = self._state().schema >= SchemaChange.BACKSTOP
         try:
             if (plan, has_backstop) != self._written:
                 await self._write(plan, has_backstop=has_backstop)

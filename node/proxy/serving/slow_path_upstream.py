@@ -682,8 +682,10 @@ class Exchange:
             self._traffic.pass_to_gate(client, [self._client.detach(), wire.detach()])
             return
 
-        gate = self._traffic.tunnel_gate(self._client, self.route.hold, lambda: self._traffic.is_held(self._head))
-        if not await run_tunnel(self._client, wire, self._tunnel_idle_timeout_s, gate):
+        tunnel_hold = self._traffic.tunnel_hold(
+            self._client, self.route.hold, lambda: self._traffic.is_held(self._head)
+        )
+        if not await run_tunnel(self._client, wire, self._tunnel_idle_timeout_s, tunnel_hold):
             self._client.reset()
             raise ClientGoneError("tunnel was interrupted")
 

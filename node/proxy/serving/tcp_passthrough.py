@@ -93,14 +93,14 @@ class TcpPassthrough:
             current = find()
             return current is not None and current.hold is not None
 
-        gate = self._traffic.tunnel_gate(client, relay.hold, is_held_now)
+        tunnel_hold = self._traffic.tunnel_hold(client, relay.hold, is_held_now)
         is_clean = False
         try:
             if relay.proxy_protocol:
                 own = client.socket.bare if not isinstance(client.socket, socket.socket) else client.socket
                 source, (host, port) = (peer, own.getpeername()[1]), own.getsockname()[:2]
                 await replica.send(make_proxy_header(relay.proxy_protocol, source, (plain_address(host), port)))
-            is_clean = await run_tunnel(client, replica, self._traffic.limits.tunnel_idle_timeout_s, gate)
+            is_clean = await run_tunnel(client, replica, self._traffic.limits.tunnel_idle_timeout_s, tunnel_hold)
         finally:
             if is_clean:
                 replica.close()

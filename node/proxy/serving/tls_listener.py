@@ -45,7 +45,7 @@ class TlsListener:
         self._traffic = traffic
         self._admit = admit
         self._relaying = relaying
-        self._gate = trio.Lock()
+        self._handshake_lock = trio.Lock()
         self._numbers = itertools.count()
         self._waiting: dict[int, trio.CancelScope] = {}
 
@@ -75,7 +75,7 @@ class TlsListener:
                     return
                 tls, received = await self._begin(bare, received)
                 if tls is not None:
-                    await tls.handshake(self._gate)
+                    await tls.handshake(self._handshake_lock)
                 is_done = True
             except ssl.SSLError as error:
                 is_told = True

@@ -68,8 +68,8 @@ class TlsSocket:
         """Whether data has been read from the kernel but not yet returned by `recv`."""
         return bool(self._incoming.pending or self._tls.pending())
 
-    async def handshake(self, gate: trio.Lock) -> None:
-        """Perform the handshake. `gate` serializes the CPU-heavy steps, so that other tasks run in between.
+    async def handshake(self, lock: trio.Lock) -> None:
+        """Perform the handshake. `lock` serializes the CPU-heavy steps, so that other tasks run in between.
 
         Raises ssl.SSLError, after sending the alert, or OSError.
         """
@@ -89,7 +89,7 @@ class TlsSocket:
             if not is_begun:
                 self._incoming.write(_cipher[:count])
             is_done = False
-            async with gate:
+            async with lock:
                 try:
                     self._tls.do_handshake()
                     is_done = True

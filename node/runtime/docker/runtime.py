@@ -88,7 +88,7 @@ from node.runtime.interface import (
     Workload,
 )
 from node.runtime.network_attachment_types import Attachment, Neighbour, PublishedPort
-from node.runtime.pause_lock import PauseGate
+from node.runtime.pause_lock import PauseLock
 from orca.errors import (
     UNREADABLE,
     InstanceNotFoundError,
@@ -172,7 +172,7 @@ class DockerRuntime:
         self.trial_container = TrialContainer(self.calls, node)
         self.on_warning = Hook[[Workload, str]]()
         """Receives each warning of the engine about a new container, such as a setting that it has dropped."""
-        self.pause_gate = PauseGate()
+        self.pause_lock = PauseLock()
         self.volume_paths = DockerVolumePaths(cluster, self.calls)
         self._resolv_conf = ResolvConfFiles(None if spool_dir is None else spool_dir / "resolv-conf")
         self.exits = ExitHistory(self._engine, instance_filter(cluster, node))
@@ -796,7 +796,7 @@ class DockerRuntime:
     @asynccontextmanager
     async def exec(self, allocation: AllocationId, request: ExecRequest) -> AsyncIterator[ExecSession]:
         """Run a command in the container."""
-        await self.pause_gate.wait(allocation)
+        await self.pause_lock.wait(allocation)
         record = self._require(allocation)
         async with open_exec(self._engine, self.calls, allocation, record.container, request) as command:
             if request.has_client:

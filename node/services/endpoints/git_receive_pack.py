@@ -23,7 +23,7 @@ from orca.errors import (
     UnsupportedMediaTypeError,
 )
 from orca.http import Request, Response, StreamResponse
-from orca.model.deploys.git_push import OBJECT_FORMAT_HEADER
+from orca.model.git.push import OBJECT_FORMAT_HEADER
 from orca.model.ids import ProjectName
 
 SERVICE: Final = "git-receive-pack"

@@ -22,7 +22,7 @@ from orca.errors import (
     InvalidRequestError,
     NotFoundError,
 )
-from orca.model.deploys.webhooks import WebhookRequest, WebhooksReply, webhook_secret
+from orca.model.git.webhooks import WebhookRequest, WebhooksReply, webhook_secret
 from orca.model.ids import RequestId, WebhookId
 
 _route: Final = partial(route, tag="deploys", variables={"webhook": "Webhook name"})

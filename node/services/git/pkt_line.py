@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from orca.model.deploys.git_push import BRANCHES
+from orca.model.git.push import BRANCHES
 
 PUSH_RESULT: Final = "application/x-git-receive-pack-result"
 """The media type of the response to a push."""

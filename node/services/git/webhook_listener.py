@@ -18,7 +18,7 @@ from node.services.git.webhook_payloads import WebhookBody, changed_branch
 from node.services.git.webhook_policy import RETRIES, Trigger, has_news
 from orca.errors import MethodNotAllowedError, NotFoundError, UnauthorizedError
 from orca.http import Request, Response, serve_http
-from orca.model.deploys.webhooks import CALL_PATH
+from orca.model.git.webhooks import CALL_PATH
 from orca.model.ids import WebhookId
 
 BODY_BYTES_MAX: Final = 32 * 2**20

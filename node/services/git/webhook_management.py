@@ -15,7 +15,7 @@ from node.core.state.proposer import Proposer
 from node.services.git.fetch_and_deploy import check_source
 from orca.errors import ConflictError, ForbiddenError, InvalidRequestError, NotFoundError
 from orca.model.access.roles_and_ca_states import Author
-from orca.model.deploys.webhooks import (
+from orca.model.git.webhooks import (
     CALL_PATH,
     POLL_S_MAX,
     POLL_S_MIN,

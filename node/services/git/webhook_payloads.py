@@ -10,7 +10,7 @@ from urllib.parse import parse_qs
 import msgspec
 
 from orca.errors import UNREADABLE
-from orca.model.deploys.webhooks import SIGNING_TOKEN_PREFIX
+from orca.model.git.webhooks import SIGNING_TOKEN_PREFIX
 from orca.model.units import WallMs
 
 KEPT_BYTES_MAX: Final = 64 * 1024

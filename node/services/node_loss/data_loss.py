@@ -14,7 +14,7 @@ from consensus.scheduler.failover.stray_data_gaps import stray_data_gaps
 from consensus.state.queries.backups import is_in_repository, volume_backups
 from consensus.state.queries.replicated_data.lookup import group_failing_over_from, group_of_volumes, replicated_data
 from consensus.state.queries.replicated_data.project_volumes import ProjectVolumes
-from consensus.state.queries.volume_transfers import standbys_of
+from consensus.state.queries.volume_transfers import file_standbys_of
 from consensus.state.queries.volumes.locations import has_moved_away
 from consensus.state.records.failover import FailoverGroup
 from node.app_data.backups.coverage import coverage
@@ -43,7 +43,7 @@ def fallback_fix(scenario: Scenario, volume: str) -> str:
     """Return how to protect a volume that cannot fail over: with backups, unless they would leave it out."""
     state, repository = scenario.state, scenario.state.known_backups.repository
     items, _ = coverage(state, () if repository is None else repository.settings.exclude)
-    if standbys_of(state, (volume,)) or all(item.volume != volume for item in items):
+    if file_standbys_of(state, (volume,)) or all(item.volume != volume for item in items):
         return _standby_fix(scenario, volume)
     if repository is None or not repository.settings.is_off_hosts:
         return _BACKUP_FIX
@@ -167,7 +167,7 @@ def _lost_volume(scenario: Scenario, volume: str, path: str, writers: list[Servi
         fix = f"no service uses it; save it with `orca backup volume {volume} FILE`, or remove it"
     elif any(one.is_global for one in writers):
         fix = _BACKUP_FIX
-    elif any(one.target in scenario.remaining for one in standbys_of(scenario.state, (volume,), scenario.node)):
+    elif any(one.target in scenario.remaining for one in file_standbys_of(scenario.state, (volume,), scenario.node)):
         fix = f"refresh its file standby more often: `orca volume standby {volume} --every TIME`"
     else:
         fix = fallback_fix(scenario, volume)

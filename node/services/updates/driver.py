@@ -139,8 +139,8 @@ class UpdateDriver:
             case Action.FETCH_IMAGES:
                 await self.checks.prepare(update, is_for_preview=False)
                 await self._report(update)
-            case Action.CONFIRM_GATE:
-                await self._confirm_gate(update)
+            case Action.CONFIRM_SHUT:
+                await self._confirm_shut(update)
             case Action.STOP_SERVICES | Action.RESUME_SERVICES | Action.KEEP_DATA:
                 await self._report(update, stops=step.stops, resumes=step.resumes)
             case Action.CHECK_PRODUCTION:
@@ -218,7 +218,7 @@ class UpdateDriver:
             failure=policy.downtime_problem(update, duration_s),
         )
 
-    async def _confirm_gate(self, update: UpdateRecord) -> None:
+    async def _confirm_shut(self, update: UpdateRecord) -> None:
         """Production has changed since it was copied, so the release is compared with what it has now."""
         await self.confirm_shut(update.project)
         specs = _running_specs(self.replica.state, update.project)

@@ -16,7 +16,7 @@ from consensus.state.queries.updates.status import running_updates
 from consensus.state.queries.volumes.locations import slots_of
 from consensus.state.queries.witnesses import witnesses
 from node.network.dns.names import search_domain
-from node.services.updates.ways_in import gate_obstacles
+from node.services.updates.ways_in import shutting_obstacles
 from orca.model.failover.views import HISTORY_SETTING, FailoverState
 from orca.model.ids import NodeId, ProjectName, display_name
 from orca.model.nodes.facts import NodeFacts
@@ -75,7 +75,7 @@ def layout_obstacles(state: ClusterState, nodes: Mapping[NodeId, NodeFacts], spe
         elif spec.failover is None:
             obstacles.append(f"the data of {spec.name} has no snapshots; first deploy with {HISTORY_SETTING}")
     if data:
-        obstacles += gate_obstacles(state, nodes, specs)
+        obstacles += shutting_obstacles(state, nodes, specs)
     return list(dict.fromkeys(obstacles))
 
 

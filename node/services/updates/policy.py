@@ -49,7 +49,7 @@ class Action(enum.Enum):
     UPDATE_PREVIEW = enum.auto()
     CHECK_PREVIEW = enum.auto()
     FETCH_IMAGES = enum.auto()
-    CONFIRM_GATE = enum.auto()
+    CONFIRM_SHUT = enum.auto()
     STOP_SERVICES = enum.auto()
     RESUME_SERVICES = enum.auto()
     KEEP_DATA = enum.auto()
@@ -101,7 +101,7 @@ def may_retry(step: Step, error: OrcaError, failing_s: float) -> bool:
     if isinstance(error, InvalidRequestError | QuotaExceededError):
         return False
     # While the gate shuts, the earlier release still runs, so its clients need not wait for a retry.
-    return step.action is not Action.CONFIRM_GATE and failing_s <= ERRORS_S_MAX
+    return step.action is not Action.CONFIRM_SHUT and failing_s <= ERRORS_S_MAX
 
 
 def patience_s(update: UpdateRecord) -> float:
@@ -212,7 +212,7 @@ def _preparation_step(situation: SchedulingContext, update: UpdateRecord) -> Ste
     if obstacles := lasting_obstacles(state, situation.observed.nodes, update.project):
         return Step(Action.FAIL, "; ".join(obstacles))
     if update.phase is UpdatePhase.SHUTTING:
-        return Step(Action.CONFIRM_GATE, "not every ingress has confirmed that clients wait")
+        return Step(Action.CONFIRM_SHUT, "not every ingress has confirmed that clients wait")
     if reason := disturbance(situation, update.project, "" if update.release is None else update.release.lock):
         return Step(Action.WAIT, reason)
 

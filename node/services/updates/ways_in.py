@@ -17,7 +17,9 @@ _USE_INGRESS: Final = "let clients use a route or a published port"
 _NO_WAY_IN: Final = f"Orca sees no way in for clients, so it cannot make them wait; {_USE_INGRESS}"
 
 
-def gate_obstacles(state: ClusterState, nodes: Mapping[NodeId, NodeFacts], specs: Sequence[ServiceSpec]) -> list[str]:
+def shutting_obstacles(
+    state: ClusterState, nodes: Mapping[NodeId, NodeFacts], specs: Sequence[ServiceSpec]
+) -> list[str]:
     """Return each way into the project of `specs` on which clients would not wait, with what to do about it."""
     projects = {spec.project for spec in specs}
     outsiders = network_members(

@@ -17,7 +17,7 @@ EXPLAIN_AFTER_S: Final = 1.0
 PATIENCE_S_MAX: Final = 60.0
 """Unlike Docker, Orca sends no traffic before a check has passed, so it does not wait out an interval of hours."""
 PORT_PROBE: Final = ProbeSpec(check=TcpCheck(), interval_s=0.5)
-"""The schedule of a `PortGate`."""
+"""The schedule of a `PortWait`."""
 _NEVER: Final = Instant(float("inf"))
 _ROUNDING_S: Final = 1e-6
 
@@ -31,7 +31,7 @@ class ProbeKind(enum.Enum):
     PORT = "port"
 
 
-class PortGate(msgspec.Struct, frozen=True, kw_only=True):
+class PortWait(msgspec.Struct, frozen=True, kw_only=True):
     """Ports that must accept a connection before the instance is first ready: all if `needs_all`, otherwise any.
 
     After `patience_s` it is ready without them. They are never checked again, so load cannot take an instance out.
@@ -181,7 +181,7 @@ class HealthMonitor:
     result must be passed to `on_result`.
 
     Liveness waits for the first readiness, but at most `boot_s`. A `start_period`, even of zero length, makes readiness
-    a Docker health check: the instance is starting until the first verdict, and then healthy or unhealthy. A `gate` is
+    a Docker health check: the instance is starting until the first verdict, and then healthy or unhealthy. A `port_wait` is
     probed last, once the other probes would make the instance ready.
     """
 
@@ -193,9 +193,9 @@ class HealthMonitor:
         started_at: Instant,
         boot_s: float = 0.0,
         start_period: StartPeriod | None = None,
-        gate: PortGate | None = None,
+        port_wait: PortWait | None = None,
     ) -> None:
-        self._gate = gate
+        self._port_wait = port_wait
         self._is_docker_check = start_period is not None
         self._boot_ends_at = Instant(started_at + boot_s)
         self.is_ready = False
@@ -289,7 +289,7 @@ class HealthMonitor:
         return self._become_ready(now)
 
     def _become_ready(self, now: Instant) -> list[HealthTransition]:
-        if self._gate is not None:
+        if self._port_wait is not None:
             self._probes[ProbeKind.PORT] = ProbeState(PORT_PROBE, is_quick=True)
             self._begin(ProbeKind.PORT, now)
             return []
@@ -299,10 +299,10 @@ class HealthMonitor:
         return [BecameReady()]
 
     def _on_port_result(self, ok: bool, now: Instant) -> list[HealthTransition]:
-        assert self._gate is not None, "a port was probed without a gate"
-        if not ok and now - self._started_at < self._gate.patience_s:
+        assert self._port_wait is not None, "a port was probed without a port_wait"
+        if not ok and now - self._started_at < self._port_wait.patience_s:
             return []
-        self._gate = None
+        self._port_wait = None
         del self._probes[ProbeKind.PORT]
         return self._become_ready(now)
 

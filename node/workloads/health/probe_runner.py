@@ -19,7 +19,7 @@ from node.core.network.replica_connection import connect_to_replica
 from node.core.secrets.redaction import Redact
 from node.core.tasks.wakeup import Wakeup
 from node.runtime.interface import ExecRequest, ExecSession, Runtime
-from node.runtime.pause_lock import PauseGate
+from node.runtime.pause_lock import PauseLock
 from node.workloads.health.host_header import LOCALHOST, HostHeaders, may_reject_host
 from node.workloads.health.machine import EXPLAIN_AFTER_S, PORT_PROBE, HealthMonitor, HealthTransition, ProbeKind
 from node.workloads.health.probe_selection import ProbeSet
@@ -335,9 +335,9 @@ class _Watch(msgspec.Struct, frozen=True, kw_only=True):
 class HealthDriver:
     """Probes allocations. `start` and `stop` do not block; transitions are delivered through `publish`."""
 
-    def __init__(self, clock: Clock, gate: PauseGate | None = None) -> None:
+    def __init__(self, clock: Clock, pause_lock: PauseLock | None = None) -> None:
         self._clock = clock
-        self._gate = gate or PauseGate()
+        self._pause_lock = pause_lock or PauseLock()
         self._nursery: trio.Nursery | None = None
         self._watches: dict[AllocationId, _Watch] = {}
         self._limiter = trio.CapacityLimiter(_CONCURRENT_PROBES_MAX)
@@ -408,7 +408,7 @@ class HealthDriver:
                 self._clock.now(),
                 probes.boot_s,
                 probes.start_period,
-                probes.gate,
+                probes.port_wait,
             )
             self._publish(watch, monitor.on_started())
             answered = Wakeup()
@@ -435,11 +435,11 @@ class HealthDriver:
         self, watch: _Watch, monitor: HealthMonitor, kind: ProbeKind, probes: ProbeSet, answered: Wakeup
     ) -> None:
         while True:
-            await self._gate.wait(watch.allocation)
-            pauses = self._gate.pauses
+            await self._pause_lock.wait(watch.allocation)
+            pauses = self._pause_lock.pauses
             async with self._limiter:
                 result = await self._run_probe(watch, kind, probes)
-            if result.ok or self._gate.pauses == pauses:  # otherwise a pause may have made it fail
+            if result.ok or self._pause_lock.pauses == pauses:  # otherwise a pause may have made it fail
                 break
         self.counts[kind.value, "passed" if result.ok else "failed"] += 1
         now = self._clock.now()
@@ -457,14 +457,19 @@ class HealthDriver:
             redactor=watch.redactor,
             listeners=watch.listeners if self._clock.now() - watch.started_at >= EXPLAIN_AFTER_S else None,
         )
-        if kind is not ProbeKind.PORT or probes.gate is None:
+        if kind is not ProbeKind.PORT or probes.port_wait is None:
             return await run(spec.check, hosts=watch.hosts.setdefault(spec.check, HostHeaders(probes.domains)))
-        is_early = self._clock.now() - watch.started_at < probes.gate.accept_wait_s
-        for port in probes.gate.ports:
+        is_early = self._clock.now() - watch.started_at < probes.port_wait.accept_wait_s
+        for port in probes.port_wait.ports:
             result = await run(AcceptCheck(port=port) if is_early else TcpCheck(port=port))
-            if result.ok and probes.gate.accept_wait_s and not is_early and await _has_backlog(watch.listeners, port):
+            if (
+                result.ok
+                and probes.port_wait.accept_wait_s
+                and not is_early
+                and await _has_backlog(watch.listeners, port)
+            ):
                 result = CheckResult(ok=False, detail=f"port {port} is open, but the program accepts no connections")
-            is_decided = not result.ok if probes.gate.needs_all else result.ok
+            is_decided = not result.ok if probes.port_wait.needs_all else result.ok
             if is_decided:
                 break
         return result

@@ -10,7 +10,7 @@ from consensus.state.queries.services.releases import services_of
 from consensus.state.queries.updates.status import is_timed_by_update, rehearsed_project, running_update
 from consensus.state.records.services import ServiceRecord
 from node.workloads.health.host_header import domains_of
-from node.workloads.health.machine import PortGate, StartPeriod
+from node.workloads.health.machine import PortWait, StartPeriod
 from orca.model.services.views import RolloutState
 from orca.model.spec.healthcheck import DOCKER_DEFAULTS, Healthcheck
 from orca.model.spec.rollout import UpdateOrder
@@ -31,7 +31,7 @@ class ProbeSet(msgspec.Struct, frozen=True, kw_only=True):
     liveness: ProbeSpec | None = None
     boot_s: float = 0.0
     start_period: StartPeriod | None = None
-    gate: PortGate | None = None
+    port_wait: PortWait | None = None
     domains: tuple[str, ...] = ()
 
 
@@ -104,7 +104,7 @@ def during_update(probes: ProbeSet, state: ClusterState, spec: ServiceSpec) -> P
     return msgspec.structs.replace(probes, domains=tuple(domains))
 
 
-def with_port_gate(probes: ProbeSet, spec: ServiceSpec, record: ServiceRecord | None, age_s: float = 0.0) -> ProbeSet:
+def with_port_wait(probes: ProbeSet, spec: ServiceSpec, record: ServiceRecord | None, age_s: float = 0.0) -> ProbeSet:
     """Keep traffic from a container of `spec` until it listens.
 
     `record` is its service, unless that was removed. `age_s` is how long the container has been running.
@@ -113,7 +113,7 @@ def with_port_gate(probes: ProbeSet, spec: ServiceSpec, record: ServiceRecord | 
         return probes
     is_new = record is not None and record.spec == spec and record.rollout.state is not RolloutState.COMPLETED
     is_update = is_new and record is not None and record.base is not None
-    gate, wait_s = None, min(SIGN_WAIT_S, spec.deploy.deadline_s / 2)
+    port_wait, wait_s = None, min(SIGN_WAIT_S, spec.deploy.deadline_s / 2)
     if routed := routed_ports(spec):
         checks = [probe.check for probe in (probes.startup, probes.readiness) if probe is not None]
         probed = {check.port or spec.main_port for check in checks if isinstance(check, HttpCheck)}
@@ -122,15 +122,15 @@ def with_port_gate(probes: ProbeSet, spec: ServiceSpec, record: ServiceRecord | 
         unprobed = tuple(port for port in routed if port not in probed)
         # Only a rollout needs every port: one broken route must not cost a deployed service its other routes.
         if unprobed and (is_new or unprobed == routed):
-            gate = PortGate(ports=unprobed, needs_all=is_new, accept_wait_s=wait_s if is_new else 0.0)
+            port_wait = PortWait(ports=unprobed, needs_all=is_new, accept_wait_s=wait_s if is_new else 0.0)
             is_first = is_new and record is not None and record.rollout.base is None
             if not (is_update or is_first):  # its route may always have been wrong, while others use another port
-                gate = msgspec.structs.replace(gate, patience_s=max(0.0, spec.deploy.deadline_s - age_s))
+                port_wait = msgspec.structs.replace(port_wait, patience_s=max(0.0, spec.deploy.deadline_s - age_s))
     elif is_update and spec.healthcheck is not None and probes.readiness is None:
         exposed = tuple(port.port for port in spec.ports if port.protocol is Protocol.TCP)
         if exposed and effective_order(spec) is UpdateOrder.START_FIRST:
-            gate = PortGate(ports=exposed, needs_all=False, patience_s=wait_s, accept_wait_s=wait_s)
-    return msgspec.structs.replace(probes, gate=gate)
+            port_wait = PortWait(ports=exposed, needs_all=False, patience_s=wait_s, accept_wait_s=wait_s)
+    return msgspec.structs.replace(probes, port_wait=port_wait)
 
 
 def routed_ports(spec: ServiceSpec) -> tuple[int, ...]:

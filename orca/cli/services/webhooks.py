@@ -8,7 +8,7 @@ from orca.cli.parser_and_dispatch import Session, argument, option
 
 if TYPE_CHECKING:
     from orca.cli.output.console import Console
-    from orca.model.deploys.webhooks import WebhooksReply
+    from orca.model.git.webhooks import WebhooksReply
 
 webhook_command = CommandGroup(
     "webhook",
@@ -57,7 +57,7 @@ async def _create(
     import secrets
 
     from orca.errors import InvalidRequestError
-    from orca.model.deploys.webhooks import WebhookRequest, webhook_secret
+    from orca.model.git.webhooks import WebhookRequest, webhook_secret
     from orca.model.ids import DEFAULT_PROJECT, ProjectName, WebhookId
     from orca.model.units import format_duration
 

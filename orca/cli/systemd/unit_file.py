@@ -33,7 +33,7 @@ Restart=on-failure
 RestartSec=2
 # Invalid configuration, a conflict, no longer a member, unusable data.
 RestartPreventExitStatus={no_restart}
-# The DNS standby, the singleton watchdog and wireguard-go serve the
+# The fallback DNS server, the singleton watchdog and wireguard-go serve the
 # containers, which keep running while the daemon is down.
 KillMode=process
 # Keep the daemon if the kernel kills a child, such as the language model.

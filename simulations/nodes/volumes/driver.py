@@ -8,16 +8,16 @@ from node.app_data.volumes.transfer.job_policy import Job, JobKind, wanted_jobs
 from orca.errors import OrcaError
 from simulations.nodes.volumes.cleanup import clean_up
 from simulations.nodes.volumes.context import POLL_S, RETRY_S, Steps, Task, TransferContext
+from simulations.nodes.volumes.file_standby_jobs import FileStandbyJobs
 from simulations.nodes.volumes.move_jobs import MoveJobs
 from simulations.nodes.volumes.sender import Sender
-from simulations.nodes.volumes.standby_jobs import StandbyJobs
 
 
 class TransferDriver:
     """The jobs of one daemon incarnation."""
 
     def __init__(self, context: TransferContext, sender: Sender) -> None:
-        moves, standbys = MoveJobs(context, sender), StandbyJobs(context)
+        moves, standbys = MoveJobs(context, sender), FileStandbyJobs(context)
         self._context = context
         self._running: dict[Job, Task] = {}
         self._jobs: dict[JobKind, Callable[[str], Steps[None]]] = {

@@ -11,12 +11,12 @@ from consensus.state.commands import AcceptEmptyVolumes, DrainNode, PutServices,
 from consensus.state.commands.volume_transfers import (
     CancelMove,
     MoveVolume,
-    PromoteStandby,
-    RemoveStandby,
+    PromoteFileStandby,
+    RemoveFileStandby,
     RemoveVolume,
-    SetStandby,
+    SetFileStandby,
 )
-from consensus.state.queries.volume_transfers import BEFORE_SWITCH, active_moves, standbys_of
+from consensus.state.queries.volume_transfers import BEFORE_SWITCH, active_moves, file_standbys_of
 from consensus.state.queries.volumes.groups import VolumeGroup, group_of, groups_on
 from consensus.state.queries.volumes.locations import losses_of
 from orca.model.ids import NodeId, ServiceId, ServiceName
@@ -110,7 +110,7 @@ class VolumeOperator(OperatorBase):
 
     def remove_standby(self, standby: str, volume: str) -> None:
         """Remove a standby."""
-        self._submit(RemoveStandby(volume=volume, standby=standby, **self._stamp()), [], "standby")
+        self._submit(RemoveFileStandby(volume=volume, standby=standby, **self._stamp()), [], "standby")
 
     def remove_set_aside(self, volume: str) -> None:
         """Delete the data of `volume` that was set aside."""
@@ -122,12 +122,12 @@ class VolumeOperator(OperatorBase):
         for record in state.services.values():
             for loss in losses_of(state, record.spec)[:1]:
                 volumes = (loss.volume.id,)
-                standby = next((one for one in standbys_of(state, volumes) if one.data_at_ms is not None), None)
+                standby = next((one for one in file_standbys_of(state, volumes) if one.data_at_ms is not None), None)
                 if standby is None:
                     self._submit(AcceptEmptyVolumes(service=record.id, **self._stamp()), [], "deploy")
                 elif not any(one.phase in BEFORE_SWITCH for one in active_moves(state, volumes)):
                     move = self._ids.fresh()
-                    command = PromoteStandby(volume=loss.volume.id, standby=standby.id, move=move, **self._stamp())
+                    command = PromoteFileStandby(volume=loss.volume.id, standby=standby.id, move=move, **self._stamp())
                     self._submit(command, [], "promote")
 
     def _pick_copy(self, situation: SchedulingContext) -> tuple[VolumeGroup, NodeId] | None:
@@ -159,7 +159,7 @@ class VolumeOperator(OperatorBase):
             standby = self._rng.pick(standbys)
             self.remove_standby(standby.id, standby.volumes[0].id)
         elif (found := self._pick_copy(situation)) is not None:
-            command = SetStandby(
+            command = SetFileStandby(
                 volume=found[0].volumes[0].id,
                 standby=self._ids.fresh(),
                 source=found[0].node,
@@ -176,7 +176,7 @@ class VolumeOperator(OperatorBase):
             group = group_of(situation.state, volume, standby.source)
             is_gone = standby.source not in situation.places.sites and standby.data_at_ms is not None
             if is_gone and group is not None and not target_refusal(situation, group, standby.target):
-                command = PromoteStandby(volume=volume, standby=standby.id, move=self._ids.fresh(), **self._stamp())
+                command = PromoteFileStandby(volume=volume, standby=standby.id, move=self._ids.fresh(), **self._stamp())
                 self._submit(command, [], "promote")
                 return
 

@@ -8,7 +8,7 @@ import msgspec
 from consensus.scheduler.moves.volume_moves import Runs, may_have_started, runs_of_users, unfinished_users
 from consensus.state.queries.volume_transfers import BEFORE_SWITCH
 from consensus.state.queries.volumes.groups import owners
-from consensus.state.records.volume_transfers import MoveRecord, StandbyRecord
+from consensus.state.records.volume_transfers import FileStandbyRecord, MoveRecord
 from node.runtime.volume_identity import Fingerprint, is_same_volume
 from orca.errors import ConflictError, NodeUnreachableError, NotAvailableError, OrcaError
 from orca.model.ids import NodeId
@@ -60,7 +60,7 @@ class Sender:
         self._resume(session)
         self.sessions[session.transfer] -= 1
 
-    def _transfer(self, session: _Session) -> MoveRecord | StandbyRecord:
+    def _transfer(self, session: _Session) -> MoveRecord | FileStandbyRecord:
         state, node = self._context.state, self._context.node
         move = state.volume_moves.get(session.transfer)
         found = move if move is not None and move.phase in BEFORE_SWITCH else state.standbys.get(session.transfer)
@@ -120,7 +120,7 @@ class Sender:
         self._context.disk.check_space()
         self._context.disk.served_at = self._context.state.revision
 
-    def _pause(self, session: _Session, standby: StandbyRecord) -> Steps[None]:
+    def _pause(self, session: _Session, standby: FileStandbyRecord) -> Steps[None]:
         context = self._context
         session.runs = self._runs(standby)
         runs = {one.allocation: one.run for one in (yield from self._writers(standby))}
@@ -128,7 +128,7 @@ class Sender:
         yield from self._check_still(session, standby)
         context.databases.pauses[standby.id] = session.pause
 
-    def _thaw(self, session: _Session, transfer: MoveRecord | StandbyRecord) -> Steps[None]:
+    def _thaw(self, session: _Session, transfer: MoveRecord | FileStandbyRecord) -> Steps[None]:
         yield from self._check_still(session, transfer)
         if session.runs is not None and may_have_started(session.runs, self._runs(transfer)):
             raise ConflictError("a replica started or stopped during the last pass")
@@ -138,7 +138,7 @@ class Sender:
             raise ConflictError("cannot keep the writers paused")
         self._resume(session)
 
-    def _runs(self, transfer: MoveRecord | StandbyRecord) -> Runs:
+    def _runs(self, transfer: MoveRecord | FileStandbyRecord) -> Runs:
         return runs_of_users(situation_of(self._context.daemon), self._context.node, transfer.volume_ids)
 
     def _resume(self, session: _Session) -> None:
@@ -146,7 +146,7 @@ class Sender:
         if session.pause is not None and pauses.get(session.transfer) is session.pause:
             del pauses[session.transfer]
 
-    def _check_still(self, session: _Session, transfer: MoveRecord | StandbyRecord) -> Steps[None]:
+    def _check_still(self, session: _Session, transfer: MoveRecord | FileStandbyRecord) -> Steps[None]:
         for one in (yield from self._writers(transfer)):
             if session.pause is None or one.allocation not in session.pause.runs:
                 raise ConflictError(f"container {one.allocation} still writes to the volume")
@@ -154,7 +154,7 @@ class Sender:
             if Fingerprint.parse(self._context.disk.fingerprint(volume)).generation != generation:
                 raise ConflictError(f"volume {volume} was replaced during the transfer")
 
-    def _writers(self, transfer: MoveRecord | StandbyRecord) -> Steps[list[Container]]:
+    def _writers(self, transfer: MoveRecord | FileStandbyRecord) -> Steps[list[Container]]:
         yield from self._context.step()
         if not self._context.daemon.host.engine.is_available:
             raise ConflictError("the engine does not answer")

@@ -1,8 +1,8 @@
 """A standby record for the tests of volume transfers."""
 
-from consensus.state.records.volume_transfers import StandbyRecord, VolumeRef
+from consensus.state.records.volume_transfers import FileStandbyRecord, VolumeRef
 
-STANDBY = StandbyRecord(
+STANDBY = FileStandbyRecord(
     id="copy",
     volumes=(VolumeRef(id="shop/data"),),
     source="n-a",

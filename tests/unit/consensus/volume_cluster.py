@@ -5,10 +5,10 @@ from consensus.state.commands.volume_transfers import (
     BeginSwitch,
     FinishMove,
     MoveVolume,
-    PromoteStandby,
+    PromoteFileStandby,
     ReportCleanup,
     ReportRefresh,
-    SetStandby,
+    SetFileStandby,
     SwitchOwner,
 )
 from consensus.state.queries.volumes.groups import group_of, owners
@@ -85,7 +85,13 @@ class VolumeCluster(Cluster):
 
     def set_standby(self, *, name="s1", volume=DATA, source=A, target=B, is_refreshed=True):
         self.do(
-            SetStandby, volume=volume, standby=name, source=source, target=target, interval_ms=60_000, pause_max_ms=500
+            SetFileStandby,
+            volume=volume,
+            standby=name,
+            source=source,
+            target=target,
+            interval_ms=60_000,
+            pause_max_ms=500,
         )
         if is_refreshed:
             self.refresh(name)
@@ -94,7 +100,7 @@ class VolumeCluster(Cluster):
         self.do(ReportRefresh, standby=name, request=self.state.standbys[name].requests, data_at_ms=77, **fields)
 
     def begin_promotion(self, name="p1", standby="s1"):
-        self.do(PromoteStandby, volume=DATA, standby=standby, move=name)
+        self.do(PromoteFileStandby, volume=DATA, standby=standby, move=name)
 
     def clean_up(self):
         for one in list(self.state.leftovers.values()):

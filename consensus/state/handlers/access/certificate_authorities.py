@@ -21,7 +21,7 @@ from consensus.state.handlers.results_and_validation import (
     touch,
 )
 from consensus.state.records.access import AuthorityRecord
-from consensus.state.schema_changes import SchemaGate
+from consensus.state.schema_changes import SchemaChange
 from orca.model.access.roles_and_ca_states import AuthorityState
 from orca.model.ids import StateRevision
 from orca.model.units import WallMs
@@ -118,7 +118,7 @@ def _put(state: ClusterState, command: PutAuthority) -> None:
     else:
         check_capacity("authorities", len(state.authorities), AUTHORITIES_MAX, "wait until older ones are dropped")
         created_at_ms = command.at_ms
-        if state.schema >= SchemaGate.FUTURE_TIMES:  # a rotation moves to the CA with the latest date
+        if state.schema >= SchemaChange.FUTURE_TIMES:  # a rotation moves to the CA with the latest date
             for older in state.authorities.values():
                 created_at_ms = max(created_at_ms, WallMs(older.created_at_ms + 1))
         changed = AuthorityRecord(

@@ -20,7 +20,7 @@ from consensus.state.queries.access.sso_access import may_deploy
 from consensus.state.queries.access.sso_users import owner_for
 from consensus.state.queries.access.webhook_access import has_lost_access
 from consensus.state.records.access import WebhookRecord
-from consensus.state.schema_changes import SchemaGate
+from consensus.state.schema_changes import SchemaChange
 from orca.model.ids import StateRevision
 
 WEBHOOKS_MAX: Final = 1_000
@@ -46,7 +46,7 @@ def apply_webhook(state: ClusterState, at: StateRevision, command: WebhookComman
 
 def disable_webhooks(state: ClusterState, token_name: str) -> None:
     """Disable the webhooks of a token that is gone. The name is all that webhooks of every release record about it."""
-    if state.schema < SchemaGate.WEBHOOK_REVOCATION:
+    if state.schema < SchemaChange.WEBHOOK_REVOCATION:
         return
     for hook in [one for one in state.webhooks.values() if one.created_by == f"token:{token_name}"]:
         state.webhooks[hook.id] = msgspec.structs.replace(hook, is_disabled=True)
@@ -58,7 +58,7 @@ def _is_by_revoked_token(state: ClusterState, command: CreateWebhook | EnableWeb
     if kind == "sso":
         return not may_deploy(state, name, command.projects)
     return (
-        state.schema >= SchemaGate.WEBHOOK_REVOCATION
+        state.schema >= SchemaChange.WEBHOOK_REVOCATION
         and kind == "token"
         and all(one.name != name for one in state.api_tokens.values())
     )
@@ -108,7 +108,7 @@ def _create(state: ClusterState, command: CreateWebhook) -> None:
 
 
 def _settled(state: ClusterState, command: SettleWebhook) -> WebhookRecord:
-    has_outcomes = state.schema >= SchemaGate.WEBHOOK_SOURCES
+    has_outcomes = state.schema >= SchemaChange.WEBHOOK_SOURCES
     check_text("the commit", command.commit, may_be_empty=has_outcomes)
     for text in (command.error, command.fingerprint, *command.warnings):
         check_text("the outcome", text, length_max=TEXT_MAX, may_be_empty=True)

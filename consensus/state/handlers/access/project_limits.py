@@ -7,13 +7,13 @@ from consensus.state.commands.sso import PutSsoRule
 from consensus.state.handlers.results_and_validation import CommandRejected
 from consensus.state.queries.access.preview_names import SEPARATOR, named_source, owner_of, preview_name_problem
 from consensus.state.queries.ingress.traffic_claims import granted_projects
-from consensus.state.schema_changes import SchemaGate
+from consensus.state.schema_changes import SchemaChange
 from orca.model.ids import ProjectName, project_name_problem
 
 
 def check_limits(state: ClusterState, command: Command) -> None:
     """Reject a limit that could match nothing, and a limited actor's use of a preview's name for anything else."""
-    if state.schema < SchemaGate.TEAM_PREVIEWS:
+    if state.schema < SchemaChange.TEAM_PREVIEWS:
         return
     for project in _new_limit(command):
         _check_name(project)

@@ -27,7 +27,7 @@ from consensus.state.queries.access.sso_users import (
     stored_names,
 )
 from consensus.state.records.access import ApiTokenRecord, SsoUserRecord
-from consensus.state.schema_changes import SchemaGate
+from consensus.state.schema_changes import SchemaChange
 from orca.model.access.roles_and_ca_states import ApiRole
 from orca.model.access.sso import SsoRule
 from orca.model.ids import StateRevision
@@ -161,7 +161,7 @@ def _admit_user(state: ClusterState, command: SignIn) -> str:
         _make_room_for_user(state, command.at_ms)
 
     user = SsoUserRecord(principals=command.principals, signed_in_at_ms=command.at_ms)
-    if state.schema >= SchemaGate.SSO_SUBJECTS:
+    if state.schema >= SchemaChange.SSO_SUBJECTS:
         store_user(state, name, replace(user, issuer=command.issuer, subject=command.subject), stored)
     else:
         state.sso_users[name] = user
@@ -169,7 +169,7 @@ def _admit_user(state: ClusterState, command: SignIn) -> str:
 
 
 def _check_sign_in(state: ClusterState, command: SignIn) -> None:
-    if state.schema >= SchemaGate.SSO_SUBJECTS and not command.subject:
+    if state.schema >= SchemaChange.SSO_SUBJECTS and not command.subject:
         raise CommandRejected("forbidden", "the cluster has just been upgraded; sign in again")
 
     check_text("the user's subject", command.subject, may_be_empty=True)

@@ -30,7 +30,7 @@ from consensus.state.handlers.results_and_validation import (
 from consensus.state.queries.access.sso_access import is_admin
 from consensus.state.queries.access.sso_users import owner_for, token_of
 from consensus.state.records.access import ApiTokenRecord, JoinTokenRecord, Redemption
-from consensus.state.schema_changes import SchemaGate
+from consensus.state.schema_changes import SchemaChange
 from orca.model.access.api_token import SESSION_ID_PREFIX
 from orca.model.access.roles_and_ca_states import ApiRole
 from orca.model.ids import StateRevision, TokenId
@@ -75,7 +75,7 @@ def _check_new(state: ClusterState, command: CreateJoinToken | CreateApiToken) -
             raise CommandRejected("invalid_request", "the token would already be expired; choose a later expiry")
 
     # Otherwise a request that was in progress during a revocation would leave a new token behind.
-    if state.schema >= SchemaGate.SSO_SUBJECTS and _is_revoked(state, command.actor):
+    if state.schema >= SchemaChange.SSO_SUBJECTS and _is_revoked(state, command.actor):
         raise CommandRejected("forbidden", f"{command.actor} was revoked")
 
 
@@ -133,7 +133,7 @@ def _create_api_token(state: ClusterState, command: CreateApiToken) -> None:
     check_capacity("API tokens", len(created), TOKENS_MAX, "revoke some")
 
     # A new token may get the name of a forgotten one, and must not revive its webhooks.
-    if state.schema >= SchemaGate.WEBHOOK_EXPIRY:
+    if state.schema >= SchemaChange.WEBHOOK_EXPIRY:
         disable_webhooks(state, command.name)
 
     kept[command.token] = ApiTokenRecord(

@@ -35,7 +35,7 @@ from consensus.state.records.alerts import (
     NotificationState,
     notification_key,
 )
-from consensus.state.schema_changes import SchemaGate
+from consensus.state.schema_changes import SchemaChange
 from orca.model.alerts.notification_channels import CHANNEL_NAME
 from orca.model.ids import StateRevision
 
@@ -67,7 +67,7 @@ def apply_notification(state: ClusterState, at: StateRevision, command: Notifica
     return NOTHING
 
 
-def is_fresh(claim: NotificationClaim, now_ms: int, schema: int = SchemaGate.FUTURE_TIMES) -> bool:
+def is_fresh(claim: NotificationClaim, now_ms: int, schema: int = SchemaChange.FUTURE_TIMES) -> bool:
     """Return whether `claim` is still exclusive at `now_ms`."""
     return is_claim_held(claim.at_ms, CLAIM_MS, now_ms, schema)
 

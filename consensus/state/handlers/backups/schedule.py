@@ -21,7 +21,7 @@ from consensus.state.handlers.results_and_validation import (
     touch,
 )
 from consensus.state.records.backups import BackupClaim, BackupRecord, BackupsRecord, SavedVolume
-from consensus.state.schema_changes import SchemaGate
+from consensus.state.schema_changes import SchemaChange
 from orca.model.ids import NodeId, StateRevision
 from orca.model.units import is_in_future
 
@@ -95,7 +95,7 @@ def _claimed(state: ClusterState, command: ClaimBackup) -> BackupsRecord:
     if command.volume:
         saved = known.volumes.get(command.volume)
         due_at_ms = 0 if saved is None or saved.made is None else saved.made.at_ms + (known.every_ms or 0)
-    if state.schema >= SchemaGate.FUTURE_TIMES and is_in_future(known.since_ms, command.at_ms):
+    if state.schema >= SchemaChange.FUTURE_TIMES and is_in_future(known.since_ms, command.at_ms):
         known = msgspec.structs.replace(known, since_ms=command.at_ms)
     elif must_wait(due_at_ms, known.every_ms or 0) and not is_same:
         raise CommandRejected("conflict", "no backup is due yet")

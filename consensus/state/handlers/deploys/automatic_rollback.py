@@ -14,7 +14,7 @@ from consensus.state.queries.replicated_data.postgres_deploy_checks import deplo
 from consensus.state.queries.services.releases import follower_targets
 from consensus.state.queries.volumes.writers import added_writers, writer_conflict
 from consensus.state.records.services import RevisionKind, RevisionRecord, ServiceRecord
-from consensus.state.schema_changes import SchemaGate
+from consensus.state.schema_changes import SchemaChange
 from orca.model.deploys.requests import ServiceChange
 from orca.model.ids import SpecRevision, display_name
 from orca.model.units import WallMs
@@ -34,15 +34,15 @@ def auto_rollback(state: ClusterState, record: ServiceRecord, message: str, at_m
     its plain server has been stopped for that.
     """
     base = record.base
-    is_wanted = record.spec.deploy.auto_rollback or (state.schema >= SchemaGate.RELEASES and is_turning_on(record))
+    is_wanted = record.spec.deploy.auto_rollback or (state.schema >= SchemaChange.RELEASES and is_turning_on(record))
     if base is None or record.rollout.is_way_back or not is_wanted:
         return
-    if state.schema >= SchemaGate.VOLUME_WRITERS and writer_conflict(added_writers(state, [base.spec])):
+    if state.schema >= SchemaChange.VOLUME_WRITERS and writer_conflict(added_writers(state, [base.spec])):
         return
     if pooled_database_conflict(state, base.spec) or relayed_port_conflict(state, [base.spec], []):
         return
     roll_back_followers(state, record, base.revision, at_ms)
-    is_stopped = record.is_stopped and state.schema >= SchemaGate.STOPPED_BASE
+    is_stopped = record.is_stopped and state.schema >= SchemaChange.STOPPED_BASE
     _return_to(
         state, record, base, f"revision {record.current.revision} failed: {message}", at_ms, is_stopped=is_stopped
     )

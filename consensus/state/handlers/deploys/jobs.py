@@ -27,7 +27,7 @@ from consensus.state.commands.base import Change
 from consensus.state.handlers.deploys.revisions import add_revision, deadline_of, next_revision
 from consensus.state.handlers.results_and_validation import CommandRejected
 from consensus.state.queries.services.releases import has_been_placed, release_number
-from consensus.state.schema_changes import SchemaGate
+from consensus.state.schema_changes import SchemaChange
 from orca.model.deploys.requests import ServiceChange
 from orca.model.ids import ServiceId, ServiceName, display_name, service_id
 from orca.model.replicas.allocation import DesiredStatus
@@ -106,7 +106,7 @@ def _is_running(job: ServiceRecord) -> bool:
 
 def _is_unplaced(state: ClusterState, job: ServiceRecord) -> bool:
     """Return whether the latest run of `job` still waits for a dependency or a node."""
-    if state.schema < SchemaGate.JOB_CANCELLATION or job.rollout.state is RolloutState.COMPLETED:
+    if state.schema < SchemaChange.JOB_CANCELLATION or job.rollout.state is RolloutState.COMPLETED:
         return False
     return not has_been_placed(state, job)
 
@@ -163,7 +163,7 @@ def _begin(state: ClusterState, record: ServiceRecord, job: JobSpec, when: str, 
         job,
         ServiceName(name.partition("/")[2]),
     )
-    if state.schema >= SchemaGate.UNSCALED_JOBS:  # or a migration would run once for each of the service's replicas
+    if state.schema >= SchemaChange.UNSCALED_JOBS:  # or a migration would run once for each of the service's replicas
         spec = msgspec.structs.replace(spec, scale=None)
     number = record.current.revision
     template = f"{record.current.template.partition('+')[0]}+{when}{number}"
@@ -206,7 +206,7 @@ def settle_waiting(
     rollout = record.rollout
     if not is_removed and rollout.state not in {RolloutState.COMPLETED, RolloutState.FAILED}:
         return []
-    if rollout.state is RolloutState.FAILED and state.schema >= SchemaGate.JOB_CANCELLATION:
+    if rollout.state is RolloutState.FAILED and state.schema >= SchemaChange.JOB_CANCELLATION:
         end_jobs(state, record, only_waiting=True)
     parent = record.spec.labels.get(DEPLOY_JOB)
     names = [job_id(record.spec, AFTER)]

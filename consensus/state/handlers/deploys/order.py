@@ -14,7 +14,7 @@ from consensus.state.cluster import TRIM_BATCH, ClusterState
 from consensus.state.commands.base import Change
 from consensus.state.queries.ingress.traffic_claims import REMEDIATION_ACTOR
 from consensus.state.records.projects import DeployMark
-from consensus.state.schema_changes import SchemaGate
+from consensus.state.schema_changes import SchemaChange
 from orca.model.ids import ProjectName, SecretId, display_name
 from orca.model.spec.job_derivation import is_run
 from orca.model.spec.service import ServiceSpec
@@ -51,7 +51,7 @@ def order_conflict(state: ClusterState, ticket: int, subjects: Iterable[str]) ->
 def set_marks(state: ClusterState, ticket: int, subjects: Iterable[str], action: str, command: Change) -> None:
     """Supersede the deploys of `subjects` that started before `ticket`."""
     # An automatic remediation must not reject the fix that someone is building.
-    if state.schema < SchemaGate.DEPLOY_ORDER or command.actor == REMEDIATION_ACTOR:
+    if state.schema < SchemaChange.DEPLOY_ORDER or command.actor == REMEDIATION_ACTOR:
         return
     marks, mark = state.deploy_marks, DeployMark(ticket=ticket, action=action, actor=command.actor)
     for subject in subjects:

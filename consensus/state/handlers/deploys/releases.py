@@ -11,7 +11,7 @@ from consensus.state.handlers.deploys.jobs import BEFORE, is_job_awaited, job_id
 from consensus.state.queries.restores.former_services import former_revisions
 from consensus.state.queries.services.releases import followers_of, next_release, reachable, services_of
 from consensus.state.records.services import ReleaseRecord, ReleaseStamp, ServiceRecord
-from consensus.state.schema_changes import SchemaGate
+from consensus.state.schema_changes import SchemaChange
 from orca.model.deploys.requests import ChangeAction, ServiceChange
 from orca.model.ids import ProjectName, ServiceId, service_id
 from orca.model.replicas.allocation import DesiredStatus
@@ -29,7 +29,7 @@ def begin_releases(
     changes: Sequence[ServiceChange],
 ) -> None:
     """Start a release in each project that a deploy has changed. `before` has the earlier records of its services."""
-    if state.schema < SchemaGate.RELEASES:
+    if state.schema < SchemaChange.RELEASES:
         return
     changed = {change.service for change in changes if change.action in {ChangeAction.CREATE, ChangeAction.UPDATE}}
     removed = [change.service for change in changes if change.action is ChangeAction.REMOVE]

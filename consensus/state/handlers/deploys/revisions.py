@@ -12,7 +12,7 @@ from consensus.state.queries.ingress.open_ports import forget_closed_ports
 from consensus.state.queries.restores.former_services import former_revisions
 from consensus.state.queries.secrets.pins import Pins, inherited_pins
 from consensus.state.records.services import RevisionKind, RevisionRecord, RolloutRecord
-from consensus.state.schema_changes import SchemaGate
+from consensus.state.schema_changes import SchemaChange
 from orca.model.deploys.requests import ChangeAction, ServiceChange
 from orca.model.ids import ServiceId, SpecRevision
 from orca.model.replicas.allocation import DesiredStatus
@@ -52,7 +52,7 @@ def next_revision(
         at_ms=command.at_ms,
         cause=cause,
         actor=command.actor,
-        secrets=pins if state.schema >= SchemaGate.SECRET_PINS else {},
+        secrets=pins if state.schema >= SchemaChange.SECRET_PINS else {},
         release=None if record is None else record.current.release,
         kind=storable_kind(state, kind),
         variables=None if record is None else record.current.variables,
@@ -61,7 +61,7 @@ def next_revision(
 
 def storable_kind(state: ClusterState, kind: RevisionKind) -> RevisionKind | None:
     """Return `kind` if the active schema records it."""
-    return kind if state.schema >= SchemaGate.REVISION_KINDS else None
+    return kind if state.schema >= SchemaChange.REVISION_KINDS else None
 
 
 def add_revision(
@@ -95,7 +95,7 @@ def add_revision(
     kept = (one for one in (*record.revisions, new) if one.revision > newest or one.revision in used)
     rollout = _rollout_after(record, new, base, is_promoted=is_promoted)
     was_intact = record.rollout.state is RolloutState.COMPLETED or record.rollout.is_base_intact
-    if state.schema >= SchemaGate.INTACT_BASE and was_intact and not (is_promoted or record.is_stopped):
+    if state.schema >= SchemaChange.INTACT_BASE and was_intact and not (is_promoted or record.is_stopped):
         rollout = msgspec.structs.replace(rollout, is_base_intact=True)
     state.services[service] = msgspec.structs.replace(
         record,
@@ -155,7 +155,7 @@ def deadline_of(spec: ServiceSpec, at_ms: WallMs) -> WallMs:
 
 def base_of(state: ClusterState, record: ServiceRecord) -> SpecRevision | None:
     """Return the last complete revision: the base for staging and the target of an automatic rollback."""
-    if record.is_stopped and state.schema >= SchemaGate.STOPPED_BASE:
+    if record.is_stopped and state.schema >= SchemaChange.STOPPED_BASE:
         return record.rollout.base  # the rollout that stopped it is no proof that the revision works
     is_complete = record.rollout.state is RolloutState.COMPLETED
     return record.current.revision if is_complete else record.rollout.base
@@ -166,7 +166,7 @@ def set_stopped(state: ClusterState, service: ServiceId, at_ms: WallMs, *, is_st
     record = state.services[service]
     revision, base = record.current.revision, base_of(state, record)
     rollout = _with_waits_of(record.rollout, new_rollout(record.spec, revision, at_ms, base))
-    if record.is_stopped and base != revision and state.schema >= SchemaGate.STOPPED_BASE:
+    if record.is_stopped and base != revision and state.schema >= SchemaChange.STOPPED_BASE:
         rollout = msgspec.structs.replace(rollout, promoted_at_ms=at_ms)  # there is nothing to stage against
     state.services[service] = msgspec.structs.replace(
         record, updated_at_ms=at_ms, is_stopped=is_stopped, rollout=rollout

@@ -13,7 +13,7 @@ from consensus.state.queries.failover.deploy_checks import failover_conflict
 from consensus.state.queries.replicated_data.postgres_deploy_checks import deploy_conflict
 from consensus.state.queries.secrets.pins import secret_names
 from consensus.state.queries.volumes.writers import added_writers, writer_conflict
-from consensus.state.schema_changes import SchemaGate
+from consensus.state.schema_changes import SchemaChange
 from consensus.state.tables.services import route_claims
 from orca.model.ids import SecretId, ServiceId, display_name
 from orca.model.ingress.published_ports import loopback_hosts
@@ -91,7 +91,7 @@ def check_relayed_ports(state: ClusterState, earlier: Sequence[ServiceSpec], lea
 
 def check_writers(state: ClusterState, specs: Sequence[ServiceSpec], leaving: list[ServiceId]) -> None:
     """Reject `specs` that would open data beside a service that is not `leaving`."""
-    added = added_writers(state, specs, leaving) if state.schema >= SchemaGate.VOLUME_WRITERS else ()
+    added = added_writers(state, specs, leaving) if state.schema >= SchemaChange.VOLUME_WRITERS else ()
     reason = writer_conflict(added, {spec.id for spec in specs}) or deploy_conflict(state, specs, leaving)
     if reason := reason or failover_conflict(state, specs, leaving):
         raise CommandRejected("conflict", reason)

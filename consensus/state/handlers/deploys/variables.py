@@ -14,7 +14,7 @@ from consensus.state.cluster import ClusterState
 from consensus.state.handlers.secret_versions import make_present
 from consensus.state.queries.services.releases import services_of
 from consensus.state.records.services import SecretPin
-from consensus.state.schema_changes import SchemaGate
+from consensus.state.schema_changes import SchemaChange
 from orca.model.deploys.requests import ChangeAction, ServiceChange
 from orca.model.ids import ProjectName, SecretId
 from orca.model.sources.variables import variables_secret
@@ -24,7 +24,7 @@ def pin_variables(
     state: ClusterState, changes: Sequence[ServiceChange], carried: Collection[SecretId], outgoing: Sequence[SecretPin]
 ) -> None:
     """Pin the revisions that a deploy has made. `outgoing` are the versions that its `carried` secrets replace."""
-    if state.schema >= SchemaGate.REMEMBERED_INPUTS and all(one.action is ChangeAction.NOTHING for one in changes):
+    if state.schema >= SchemaChange.REMEMBERED_INPUTS and all(one.action is ChangeAction.NOTHING for one in changes):
         _pin_running_release(state, changes, outgoing)
     for change in changes:
         if change.action is ChangeAction.NOTHING:

@@ -23,7 +23,7 @@ from consensus.state.handlers.results_and_validation import (
 )
 from consensus.state.handlers.secrets import apply_secret
 from consensus.state.records.acme_orders import IssuerRecord, OrderClaim, OrderRecord
-from consensus.state.schema_changes import SchemaGate
+from consensus.state.schema_changes import SchemaChange
 from orca.model.ids import RequestId, StateRevision
 from orca.model.secrets.references import certificate_secret
 from orca.model.units import WallMs
@@ -60,7 +60,7 @@ def apply_order(state: ClusterState, at: StateRevision, command: OrderCommand) -
     return NOTHING
 
 
-def is_claimed(order: OrderRecord | None, now_ms: int, schema: int = SchemaGate.FUTURE_TIMES) -> bool:
+def is_claimed(order: OrderRecord | None, now_ms: int, schema: int = SchemaChange.FUTURE_TIMES) -> bool:
     """Return whether the order has an unexpired claim at `now_ms`."""
     claim = None if order is None else order.claim
     return claim is not None and is_claim_held(claim.at_ms, CLAIM_MS, now_ms, schema)

@@ -18,7 +18,7 @@ from consensus.state.handlers.results_and_validation import (
 )
 from consensus.state.queries.ingress.traffic_claims import claim_conflict, dashboard_rival, held_specs, limited_projects
 from consensus.state.queries.services.releases import restored_revisions
-from consensus.state.schema_changes import SchemaGate
+from consensus.state.schema_changes import SchemaChange
 from orca.model.ids import StateRevision
 
 DOMAINS_MAX: Final = 5_000
@@ -67,7 +67,7 @@ def _set_dashboard_domain(state: ClusterState, at: StateRevision, domain: str) -
 
 def check_claims(state: ClusterState, command: Command) -> None:
     """Reject a deploy or rollback that takes what its actor may not take. The log's order decides a race."""
-    if state.schema < SchemaGate.DOMAIN_CLAIMS:
+    if state.schema < SchemaChange.DOMAIN_CLAIMS:
         return
     if not isinstance(command, PutServices | RollbackService | RollbackProject):
         return

@@ -18,7 +18,7 @@ from consensus.state.queries.secrets.pins import Pins, pins_of, present_pins, re
 from consensus.state.queries.services.releases import next_release, services_of
 from consensus.state.records.restores import ServiceGoal
 from consensus.state.records.services import ReleaseRecord, RevisionRecord
-from consensus.state.schema_changes import SchemaGate
+from consensus.state.schema_changes import SchemaChange
 from orca.model.ids import ServiceId, display_name
 from orca.model.spec.service import ServiceSpec
 
@@ -94,7 +94,7 @@ def _check(state: ClusterState, revisions: Sequence[RevisionRecord], leaving: li
 
     # The project's own writers are all stopped, and those that start again have shared their files before.
     own = [record.id for record in services_of(state, specs[0].project)]
-    check_writers(state, specs, own if state.schema >= SchemaGate.FORMER_SERVICES else [])
+    check_writers(state, specs, own if state.schema >= SchemaChange.FORMER_SERVICES else [])
 
 
 def return_stopped(state: ClusterState, revisions: Sequence[RevisionRecord], command: Change) -> None:

@@ -44,7 +44,7 @@ from consensus.state.queries.services.releases import has_been_placed, services_
 from consensus.state.queries.volume_transfers import active_moves
 from consensus.state.records.restores import ProjectRestore, ReplacedData, ServiceGoal
 from consensus.state.records.services import JobResult, RevisionRecord, ServiceRecord
-from consensus.state.schema_changes import SchemaGate
+from consensus.state.schema_changes import SchemaChange
 from orca.model.ids import AllocationId, ProjectName, RequestId, ServiceId, StateRevision
 from orca.model.replicas.allocation import Phase
 from orca.model.restores.views import RestorePhase, SourceKind, VolumeSource, split_failure
@@ -154,7 +154,7 @@ def _begin(state: ClusterState, at: StateRevision, command: RestoreProject) -> N
         is_on_mixture=is_on_mixture,
         replaced=replaced,
         volume=command.only_volume,
-        is_undo=command.is_undo and state.schema >= SchemaGate.UNDO_MARKS,
+        is_undo=command.is_undo and state.schema >= SchemaChange.UNDO_MARKS,
     )
 
 
@@ -359,7 +359,7 @@ def _end(
                 remove_service(state, service, change.at_ms)
         elif state.services[service].is_stopped == goal.is_running and (goal.is_running or service in restore.goals):
             set_stopped(state, service, at_ms, is_stopped=not goal.is_running)
-    if revisions and restore.phase is RestorePhase.DONE and state.schema >= SchemaGate.FORMER_SERVICES:
+    if revisions and restore.phase is RestorePhase.DONE and state.schema >= SchemaChange.FORMER_SERVICES:
         _record_in_release(state, project, restore)
         return_variables(state, project, is_restore=True)
         if any(goal.has_earlier_secrets for goal in present.values()):

@@ -42,7 +42,7 @@ from consensus.state.queries.updates.following import new_images
 from consensus.state.queries.updates.status import checkpoint_of, is_rehearsal, running_update, running_updates
 from consensus.state.records.restores import ServiceGoal
 from consensus.state.records.updates import UpdateRecord
-from consensus.state.schema_changes import SchemaGate
+from consensus.state.schema_changes import SchemaChange
 from orca.model.ids import LogIndex, ProjectName, RequestId, ServiceId, StateRevision
 from orca.model.restores.views import RestorePhase
 from orca.model.units import WallMs
@@ -72,7 +72,7 @@ def apply_update(state: ClusterState, at: StateRevision, command: UpdateCommand)
 def skip_update(state: ClusterState, at: StateRevision, command: SkipImages) -> HandlerResult:
     """Cancel an update that has not touched production yet, or else refuse the pending images."""
     update = running_update(state, command.project)
-    if update is None or state.schema < SchemaGate.UPDATE_CONTROLS:
+    if update is None or state.schema < SchemaChange.UPDATE_CONTROLS:
         return apply_following(state, at, command)
     if update.phase.affects_production:
         raise CommandRejected("conflict", f"the update of {update.project} is past its rehearsal; wait for the outcome")

@@ -27,13 +27,13 @@ from consensus.state.queries.replicated_data.lookup import (
 from consensus.state.queries.restores.former_services import former_services_of
 from consensus.state.queries.restores.returning_volumes import outlasts_volumes
 from consensus.state.queries.services.releases import services_of
-from consensus.state.queries.volume_transfers import active_moves, standbys_of
+from consensus.state.queries.volume_transfers import active_moves, file_standbys_of
 from consensus.state.queries.volumes.groups import allocations_using, outermost, owners, reference
 from consensus.state.queries.volumes.links import removal_conflict
 from consensus.state.records.failover import Deletion, FailoverGroup
 from consensus.state.records.volume_transfers import Cleanup, LeftoverRecord, VolumeRef
 from consensus.state.records.volumes import VolumeRecord
-from consensus.state.schema_changes import SchemaGate
+from consensus.state.schema_changes import SchemaChange
 from orca.model.ids import NodeId, StateRevision, display_name
 from orca.model.replicas.allocation import DesiredStatus
 from orca.model.units import WallMs
@@ -163,7 +163,7 @@ def _copy_conflict(state: ClusterState, record: VolumeRecord, node: NodeId) -> s
         return f"no other node has an intact copy of volume {record.id}"
     if active_moves(state, (record.id,)):
         return f"volume {record.id} is being moved; wait for the move or cancel it"
-    if standbys := standbys_of(state, (record.id,), node):
+    if standbys := file_standbys_of(state, (record.id,), node):
         command = f"orca volume standby {record.id} --from {standbys[0].source_name} --off"
         return f"that copy of volume {record.id} has a standby; remove it first: `{command}`"
     for allocation in sorted(allocations_using(state, node, (record.id,)), key=lambda user: (user.slot, user.id)):
@@ -211,11 +211,11 @@ def _check_unused(state: ClusterState, volume: str) -> None:
     if users:
         names = ", ".join(map(display_name, sorted(users)))
         raise CommandRejected("conflict", f"volume {volume} is in use by {names}; {hint}")
-    if state.schema >= SchemaGate.VOLUME_IDENTITY and (conflict := removal_conflict(state, volume)):
+    if state.schema >= SchemaChange.VOLUME_IDENTITY and (conflict := removal_conflict(state, volume)):
         raise CommandRejected("conflict", conflict)
     if active_moves(state, (volume,)):
         raise CommandRejected("conflict", f"volume {volume} is being moved; wait for the move or cancel it")
-    if standbys_of(state, (volume,)):
+    if file_standbys_of(state, (volume,)):
         raise CommandRejected(
             "conflict", f"volume {volume} has a standby; remove it first: `orca volume standby {volume} --off`"
         )
@@ -231,7 +231,7 @@ def record_promotion_loss(state: ClusterState, done: LeftoverRecord, command: Re
         move is None
         or not move.standby
         or done.action is not Cleanup.SET_ASIDE
-        or state.schema < SchemaGate.LOSS_WINDOW
+        or state.schema < SchemaChange.LOSS_WINDOW
     ):
         return
     is_open = any((one.transfer, one.action) == (move.id, done.action) for one in state.leftovers.values())

@@ -6,11 +6,11 @@ from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
 from consensus.state.commands.volume_transfers import (
-    ExtendStandby,
-    RemoveStandby,
+    ExtendFileStandby,
+    FileStandbyCommand,
+    RemoveFileStandby,
     ReportRefresh,
-    SetStandby,
-    StandbyCommand,
+    SetFileStandby,
 )
 from consensus.state.handlers.results_and_validation import (
     NOTHING,
@@ -24,9 +24,14 @@ from consensus.state.handlers.results_and_validation import (
 )
 from consensus.state.handlers.volumes.cleanup import add_leftovers, check_transfer_id
 from consensus.state.queries.replicated_data.lookup import transfer_conflict
-from consensus.state.queries.volume_transfers import BEFORE_SWITCH, active_moves, standby_conflict, standbys_of
+from consensus.state.queries.volume_transfers import (
+    BEFORE_SWITCH,
+    active_moves,
+    file_standby_conflict,
+    file_standbys_of,
+)
 from consensus.state.queries.volumes.groups import VolumeGroup, added_volumes, group_of, owners
-from consensus.state.records.volume_transfers import Cleanup, StandbyRecord
+from consensus.state.records.volume_transfers import Cleanup, FileStandbyRecord
 from orca.model.ids import NodeId, StateRevision
 from orca.model.units import WallMs
 
@@ -36,16 +41,16 @@ INTERVAL_MS_MAX: Final = 31 * 86_400_000
 PAUSE_MS_MAX: Final = 3_600_000
 
 
-def apply_standby(state: ClusterState, at: StateRevision, command: StandbyCommand) -> HandlerResult:
+def apply_file_standby(state: ClusterState, at: StateRevision, command: FileStandbyCommand) -> HandlerResult:
     """Apply a command about a standby."""
     match command:
-        case SetStandby():
+        case SetFileStandby():
             _set(state, command)
-        case RemoveStandby():
-            standby = require_standby(state, command.standby)
+        case RemoveFileStandby():
+            standby = require_file_standby(state, command.standby)
             _check_not_promoting(state, standby)
-            drop_standby(state, standby, command.at_ms)
-        case ExtendStandby():
+            drop_file_standby(state, standby, command.at_ms)
+        case ExtendFileStandby():
             _extend(state, _require_refreshable(state, command.standby))
         case ReportRefresh():
             _report(state, command)
@@ -57,7 +62,7 @@ def apply_standby(state: ClusterState, at: StateRevision, command: StandbyComman
     return NOTHING
 
 
-def require_standby(state: ClusterState, name: str) -> StandbyRecord:
+def require_file_standby(state: ClusterState, name: str) -> FileStandbyRecord:
     """Return a standby, or reject the command."""
     if name not in state.standbys:
         raise CommandRejected("not_found", "the standby has been removed or replaced")
@@ -78,7 +83,7 @@ def require_copyable(state: ClusterState, volume: str, source: NodeId, target: N
         if source in state.volumes[one.id].lost:
             raise CommandRejected("conflict", f"volume {one.label} is lost; restore it, or promote its standby")
     check_vacant(state, group.volume_ids, target)
-    if conflict := standby_conflict(state, group.volume_ids, source, target):
+    if conflict := file_standby_conflict(state, group.volume_ids, source, target):
         raise CommandRejected("conflict", f"{conflict}; choose another node")
     if moves := [one for one in active_moves(state, group.volume_ids) if one.phase in BEFORE_SWITCH]:
         raise CommandRejected(
@@ -98,37 +103,37 @@ def check_vacant(state: ClusterState, volumes: frozenset[str], node: NodeId) -> 
             )
 
 
-def drop_standby(state: ClusterState, standby: StandbyRecord, at_ms: WallMs) -> None:
+def drop_file_standby(state: ClusterState, standby: FileStandbyRecord, at_ms: WallMs) -> None:
     """Remove a standby and have its copy deleted."""
     del state.standbys[standby.id]
     add_leftovers(state, standby.id, standby.volumes, standby.target, Cleanup.DELETE_COPY, at_ms)
 
 
-def _check_not_promoting(state: ClusterState, standby: StandbyRecord) -> None:
+def _check_not_promoting(state: ClusterState, standby: FileStandbyRecord) -> None:
     if any(one.standby == standby.id for one in active_moves(state, standby.volume_ids)):
         raise CommandRejected("conflict", f"the standby of volume {standby.label} is being promoted")
 
 
-def _set(state: ClusterState, command: SetStandby) -> None:
+def _set(state: ClusterState, command: SetFileStandby) -> None:
     if not INTERVAL_MS_MIN <= command.interval_ms <= INTERVAL_MS_MAX:
         raise CommandRejected("invalid_request", "invalid standby interval: must be between 1 second and 31 days")
     if not 0 < command.pause_max_ms <= PAUSE_MS_MAX:
         raise CommandRejected("invalid_request", "invalid pause limit: must be above 0 and at most 1 hour")
     check_transfer_id(state, command.standby)
     group = require_copyable(state, command.volume, command.source, command.target)
-    present = standbys_of(state, group.volume_ids, command.source)
+    present = file_standbys_of(state, group.volume_ids, command.source)
     kept = next((one for one in present if one.target == command.target), None)
     if not present:
         check_capacity("standbys", len(state.standbys), STANDBYS_MAX, "remove unused ones")
     for one in present:
         if one is not kept:
-            drop_standby(state, one, command.at_ms)
+            drop_file_standby(state, one, command.at_ms)
     if kept is not None:
         state.standbys[kept.id] = replace(
             kept, interval_ms=command.interval_ms, pause_max_ms=command.pause_max_ms, requests=kept.requests + 1
         )
         return
-    state.standbys[command.standby] = StandbyRecord(
+    state.standbys[command.standby] = FileStandbyRecord(
         id=command.standby,
         volumes=group.volumes,
         source=command.source,
@@ -141,22 +146,22 @@ def _set(state: ClusterState, command: SetStandby) -> None:
     )
 
 
-def _require_refreshable(state: ClusterState, name: str) -> StandbyRecord:
+def _require_refreshable(state: ClusterState, name: str) -> FileStandbyRecord:
     """A report can arrive after its node was removed, and must not make the standby look promotable."""
-    standby = require_standby(state, name)
+    standby = require_file_standby(state, name)
     if standby.target not in state.nodes:
         raise CommandRejected("conflict", f"{standby.target_name} was removed from the cluster")
     return standby
 
 
-def _drop_covered(state: ClusterState, standby: StandbyRecord, at_ms: WallMs) -> None:
+def _drop_covered(state: ClusterState, standby: FileStandbyRecord, at_ms: WallMs) -> None:
     """Keep one standby for groups that a service has joined, so that a volume's name identifies its standby."""
-    for one in standbys_of(state, standby.volume_ids, standby.source):
+    for one in file_standbys_of(state, standby.volume_ids, standby.source):
         if one.id != standby.id and one.volume_ids <= standby.volume_ids and not active_moves(state, one.volume_ids):
-            drop_standby(state, one, at_ms)
+            drop_file_standby(state, one, at_ms)
 
 
-def _extend(state: ClusterState, standby: StandbyRecord) -> None:
+def _extend(state: ClusterState, standby: FileStandbyRecord) -> None:
     added = added_volumes(state, standby)
     check_vacant(state, frozenset(one.id for one in added), standby.target)
     state.standbys[standby.id] = replace(standby, volumes=(*standby.volumes, *added))

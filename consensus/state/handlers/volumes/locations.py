@@ -19,12 +19,12 @@ from consensus.state.handlers.deploys.revisions import base_of, new_rollout
 from consensus.state.handlers.results_and_validation import NOTHING, CommandRejected, HandlerResult, touch_plans
 from consensus.state.queries.ingress.open_ports import set_open_ports
 from consensus.state.queries.replicated_data.lookup import transfer_conflict
-from consensus.state.queries.volume_transfers import active_moves, barred_nodes, standbys_of
+from consensus.state.queries.volume_transfers import active_moves, barred_nodes, file_standbys_of
 from consensus.state.queries.volumes.links import relink_conflict
 from consensus.state.queries.volumes.locations import Loss, has_home_elsewhere, losses_of, slots_of
 from consensus.state.records.failover import UNATTACHED
 from consensus.state.records.volumes import VolumeHome, VolumeLocation, VolumeRecord, volume_ids
-from consensus.state.schema_changes import SchemaGate
+from consensus.state.schema_changes import SchemaChange
 from orca.model.ids import NodeId, ServiceId, StateRevision, display_name
 from orca.model.replicas.allocation import Allocation, DesiredStatus
 from orca.model.spec.job_derivation import is_run
@@ -67,9 +67,9 @@ def apply_volume(state: ClusterState, at: StateRevision, command: VolumeCommand)
 def settle_volumes(state: ClusterState, placement: Allocation) -> None:
     """Record that the data of this replica is on its node from now on, unless another node has it."""
     spec = state.spec_of(placement)
-    if state.schema >= SchemaGate.VOLUME_IDENTITY and has_home_elsewhere(state, placement, spec):
+    if state.schema >= SchemaChange.VOLUME_IDENTITY and has_home_elsewhere(state, placement, spec):
         return
-    if state.schema < SchemaGate.STORAGE or spec.is_global:
+    if state.schema < SchemaChange.STORAGE or spec.is_global:
         paths = dict.fromkeys(volume_ids(spec), "")
     else:
         paths = {one.id: one.path for one in pinned_volumes(spec, placement.slot)}
@@ -116,7 +116,7 @@ def _rehomed(record: VolumeRecord, source: NodeId, target: NodeId) -> VolumeReco
 def lose_volumes(state: ClusterState, node: NodeId, at_ms: WallMs = WallMs(0)) -> None:
     """Mark the data on a node that is being removed as lost. Schema 1 forgets it instead."""
     for record in list(state.volumes.values()):
-        if state.schema >= SchemaGate.STORAGE and any(home.node == node for home in record.homes):
+        if state.schema >= SchemaChange.STORAGE and any(home.node == node for home in record.homes):
             location = record.location(node) or _new_location(state, node)
             _put_location(state, record, replace(location, lost_at_ms=at_ms))
         else:
@@ -129,7 +129,7 @@ def release_volumes(state: ClusterState, removed: ServiceSpec) -> None:
     One that is being copied keeps its fingerprint, or an empty volume of its name could replace the standby.
     """
     unused = _volume_ids(removed)
-    if not unused or state.schema < SchemaGate.STORAGE:
+    if not unused or state.schema < SchemaChange.STORAGE:
         return
     for volume in sorted(unused & state.volumes.keys()) if is_run(removed) else ():
         # A schedule would otherwise add a home with every run. One for each node is enough.
@@ -142,8 +142,8 @@ def release_volumes(state: ClusterState, removed: ServiceSpec) -> None:
             unused -= _volume_ids(other.spec)
     for volume in sorted(unused & state.volumes.keys()):
         record = state.volumes[volume]
-        if state.schema >= SchemaGate.VOLUME_IDENTITY and (
-            standbys_of(state, (volume,)) or active_moves(state, (volume,))
+        if state.schema >= SchemaChange.VOLUME_IDENTITY and (
+            file_standbys_of(state, (volume,)) or active_moves(state, (volume,))
         ):
             continue
         if transfer_conflict(state, (volume,)):
@@ -199,7 +199,7 @@ def _confirm(state: ClusterState, command: ConfirmVolume) -> None:
             "conflict", f"volume {record.id} is recorded as lost on this node; restore it there first"
         )
     _put_location(state, record, replace(_new_location(state, command.node), fingerprint=command.fingerprint))
-    for standby in () if command.replaces is None else standbys_of(state, (record.id,), command.replaces):
+    for standby in () if command.replaces is None else file_standbys_of(state, (record.id,), command.replaces):
         state.standbys[standby.id] = replace(standby, source=command.node, source_name=state.nodes[command.node].name)
     _resume(state, blocked, command.at_ms)
 
@@ -212,7 +212,7 @@ def _report_missing(state: ClusterState, command: ReportMissingVolume) -> None:
     if location is not None and location.fingerprint not in {"", UNATTACHED}:
         _put_location(state, record, replace(location, lost_at_ms=command.at_ms))
         state.allocations[allocation.id] = replace(allocation, desired=DesiredStatus.STOPPED)
-        for move in active_moves(state, (record.id,)) if state.schema >= SchemaGate.VOLUME_IDENTITY else ():
+        for move in active_moves(state, (record.id,)) if state.schema >= SchemaChange.VOLUME_IDENTITY else ():
             if move.target == allocation.node:
                 state.volume_moves[move.id] = replace(move, has_lost_copy=True)
 
@@ -232,7 +232,7 @@ def give_up_losses(state: ClusterState, spec: ServiceSpec) -> None:
     for loss in losses_of(state, spec):
         record, node = _record(state, loss.volume.id, loss.volume.path), loss.location.node
         _forget_results(state, spec, loss)
-        for standby in standbys_of(state, (record.id,), node):
+        for standby in file_standbys_of(state, (record.id,), node):
             if standby.main_volume == record.id:
                 state.standbys[standby.id] = replace(standby, main_volume="")
         if node in state.nodes:

@@ -12,7 +12,7 @@ from collections.abc import Collection
 from typing import Final
 
 from consensus.state.cluster import ClusterState
-from consensus.state.schema_changes import SchemaGate
+from consensus.state.schema_changes import SchemaChange
 from orca.model.ids import PROJECT_NAME, ProjectName, split_service_id
 
 SEPARATOR: Final = "--"
@@ -25,7 +25,7 @@ def named_source(project: ProjectName) -> ProjectName:
 
 def owner_of(state: ClusterState, project: ProjectName) -> ProjectName | None:
     """Return the project to whose previews the name `project` belongs, if any."""
-    if state.schema < SchemaGate.TEAM_PREVIEWS or project in state.independent_projects:
+    if state.schema < SchemaChange.TEAM_PREVIEWS or project in state.independent_projects:
         return None
     if not PROJECT_NAME.fullmatch(project):  # `shop--x/../blog` must not pass where a name becomes part of a path
         return None

@@ -18,7 +18,7 @@ from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
 from consensus.state.records.access import ApiTokenRecord, JoinTokenRecord, SsoUserRecord, WebhookRecord
-from consensus.state.schema_changes import SchemaGate
+from consensus.state.schema_changes import SchemaChange
 
 FORMER_NAMES_KEPT: Final = 10
 
@@ -52,7 +52,7 @@ def present_name(state: ClusterState, name: str) -> str | None:
 
 def stored_names(state: ClusterState, issuer: str, subject: str, label: str) -> list[str]:
     """Return the names under which the state has the user who is signing in. Only schema 5 can have left several."""
-    if state.schema < SchemaGate.SSO_SUBJECTS:
+    if state.schema < SchemaChange.SSO_SUBJECTS:
         return [label] if label in state.sso_users else []
 
     users = {name: user for name, user in known_users(state).items() if user.issuer == issuer}
@@ -101,7 +101,7 @@ def _rename_records(state: ClusterState, old_name: str, name: str) -> None:
 def remove_user(state: ClusterState, name: str) -> None:
     """Turn a user into a former user."""
     user = state.sso_users.pop(name)
-    if state.schema >= SchemaGate.SSO_SUBJECTS:
+    if state.schema >= SchemaChange.SSO_SUBJECTS:
         state.former_sso_users[name] = replace(user, principals=())
 
 
@@ -113,7 +113,7 @@ def prune_former_users(state: ClusterState) -> None:
 
 def owner_for(state: ClusterState, actor: str) -> str:
     """Return the user who owns what `actor` creates now; empty if there is none."""
-    if state.schema < SchemaGate.SSO_SUBJECTS:
+    if state.schema < SchemaChange.SSO_SUBJECTS:
         return ""
     if actor.startswith("sso:"):
         return present_name(state, actor.removeprefix("sso:")) or ""

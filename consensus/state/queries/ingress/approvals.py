@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.queries.access.sso_access import may_deploy
 from consensus.state.queries.ingress.traffic_claims import REMEDIATION_ACTOR
-from consensus.state.schema_changes import SchemaGate
+from consensus.state.schema_changes import SchemaChange
 from orca.model.ids import ProjectName, WebhookId
 from orca.model.images.references import DEFAULT_REGISTRY, parse_reference
 from orca.model.spec.job_derivation import is_run
@@ -72,7 +72,7 @@ def is_unlimited(state: ClusterState, actor: str) -> bool:
 def approvals_of(state: ClusterState, project: ProjectName) -> frozenset[str]:
     """Return the approvals of `project`. Any thread may call it."""
     records = [one for one in tuple(state.services.values()) if one.spec.project == project]
-    is_stored = state.schema >= SchemaGate.APPROVALS
+    is_stored = state.schema >= SchemaChange.APPROVALS
     return frozenset(key for one in records for key in (one.approved if is_stored else derived_approvals(state, one)))
 
 
@@ -82,7 +82,7 @@ def record_approvals(state: ClusterState, specs: Iterable[ServiceSpec], *, appro
     A service also keeps those that it shares with another, so that they outlast the removal of that one.
     """
     is_changed, shared = False, dict[ProjectName, frozenset[str]]()
-    for spec in specs if state.schema >= SchemaGate.APPROVALS else ():
+    for spec in specs if state.schema >= SchemaChange.APPROVALS else ():
         record, named = state.services[spec.id], _chosen(state, spec)
         if named and not approves:
             if spec.project not in shared:

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.records.volumes import DataSettings
-from consensus.state.schema_changes import SchemaGate
+from consensus.state.schema_changes import SchemaChange
 from orca.model.ids import ServiceId
 from orca.model.ingress.published_ports import forwarded_ports
 from orca.model.spec.service import PortSpec, ServiceSpec
@@ -20,7 +20,7 @@ from orca.model.spec.service import PortSpec, ServiceSpec
 def firewalled_ports(state: ClusterState, spec: ServiceSpec) -> tuple[PortSpec, ...]:
     """Return the ports that Docker forwards for `spec`, and to which the host's firewall applies."""
     forwarded = forwarded_ports(spec)
-    if not forwarded or state.schema < SchemaGate.FIREWALLED_PORTS:
+    if not forwarded or state.schema < SchemaChange.FIREWALLED_PORTS:
         return ()
     # The runs of a scheduled service publish its ports under names of their own.
     own = (settings for service, settings in state.data_settings.items() if service.startswith(f"{spec.project}/"))

@@ -10,7 +10,7 @@ from consensus.state.queries.backups import running_restore
 from consensus.state.queries.ingress.traffic_claims import DomainIndex, held_specs, is_shared
 from consensus.state.records.previews import PreviewRecord
 from consensus.state.records.volume_transfers import Cleanup
-from consensus.state.schema_changes import SchemaGate
+from consensus.state.schema_changes import SchemaChange
 from orca.model.ids import DEFAULT_PROJECT, ProjectName, SecretId, display_name
 from orca.model.images.registry_credentials import LOGIN_PREFIX
 from orca.model.ingress.domains import ANY_DOMAIN, pattern_of
@@ -56,7 +56,7 @@ def preview_after(state: ClusterState, entry: PreviewEntry) -> PreviewRecord:
             source=entry.source,
             earlier_secrets=tuple(secrets_in(state, entry.project)),
             is_rehearsal=is_rehearsal,
-            keeps_binds=is_rehearsal and state.schema >= SchemaGate.REHEARSED_BINDS,
+            keeps_binds=is_rehearsal and state.schema >= SchemaChange.REHEARSED_BINDS,
         )
     if entry.sources is not None:
         data = {source.volume: source.at_ms for source in entry.sources}

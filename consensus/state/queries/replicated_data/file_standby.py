@@ -4,15 +4,15 @@ from collections.abc import Collection
 
 from consensus.state.cluster import ClusterState
 from consensus.state.queries.replicated_data.interface import ReplicatedData, StandbyCopy
-from consensus.state.queries.volume_transfers import standbys_of
-from consensus.state.records.volume_transfers import StandbyRecord
+from consensus.state.queries.volume_transfers import file_standbys_of
+from consensus.state.records.volume_transfers import FileStandbyRecord
 from orca.model.ids import NodeId
 
 
 class FileStandby(ReplicatedData):
     """The volumes of one standby record."""
 
-    def __init__(self, state: ClusterState, record: StandbyRecord) -> None:
+    def __init__(self, state: ClusterState, record: FileStandbyRecord) -> None:
         self._state, self._record = state, record
         self.volumes, self.owner = record.volume_ids, record.source
 
@@ -27,7 +27,7 @@ class FileStandby(ReplicatedData):
 
     def takeover_command(self, volume: str) -> str:
         """Return the command, which names the owner if several nodes have a volume of that name with a standby."""
-        if len(standbys_of(self._state, (volume,))) == 1:
+        if len(file_standbys_of(self._state, (volume,))) == 1:
             return f"orca volume promote {volume}"
         owner = self._state.nodes.get(self.owner)
         return f"orca volume promote {volume} --from {self._record.source_name if owner is None else owner.name}"

@@ -8,7 +8,7 @@ from consensus.state.queries.replicated_data.file_standby import FileStandby
 from consensus.state.queries.replicated_data.interface import MemberGroup, ReplicatedData
 from consensus.state.queries.replicated_data.postgres import PostgresDatabase
 from consensus.state.queries.replicated_data.project_volumes import ProjectVolumes
-from consensus.state.queries.volume_transfers import standbys_of
+from consensus.state.queries.volume_transfers import file_standbys_of
 from consensus.state.records.failover import FailoverGroup
 from orca.model.ids import NodeId, ProjectName, ServiceId, display_name
 from orca.model.replicas.allocation import Allocation
@@ -56,7 +56,7 @@ def group_failing_over_from(state: ClusterState, volumes: Collection[str], owner
 
 def replicated_data(state: ClusterState, volumes: Collection[str], owner: NodeId) -> list[ReplicatedData]:
     """Return everything that keeps copies of what `owner` writes to any of `volumes`."""
-    found: list[ReplicatedData] = [FileStandby(state, record) for record in standbys_of(state, volumes, owner)]
+    found: list[ReplicatedData] = [FileStandby(state, record) for record in file_standbys_of(state, volumes, owner)]
     if (group := group_of_volumes(state, volumes)) is not None and group.owner == owner:
         found.append(group)
     if (pool := group_failing_over_from(state, volumes, owner)) is not None:

@@ -6,7 +6,7 @@ from typing import Final
 
 from consensus.state.cluster import ClusterState
 from consensus.state.queries.replicated_data.lookup import replicating_service
-from consensus.state.queries.volume_transfers import active_moves, standbys_of
+from consensus.state.queries.volume_transfers import active_moves, file_standbys_of
 from consensus.state.queries.witnesses import server_count
 from consensus.state.records.services import ServiceRecord
 from orca.model.ids import ServiceId, display_name
@@ -60,7 +60,7 @@ def _own_conflict(state: ClusterState, spec: ServiceSpec, volumes: Sequence[str]
     needs_standby = spec.postgres is not None and spec.postgres.prefer is Priority.DURABILITY
     if needs_standby and server_count(state) < 2 and spec.id not in state.postgres:
         return 'writes would wait for a standby, but the cluster has one host; add one, or set prefer = "availability"'
-    if standbys_of(state, volumes):
+    if file_standbys_of(state, volumes):
         return (
             f"volume {volumes[0]} has a file standby; deploy without `standby`, run `orca volume standby "
             f"{volumes[0]} --off`, and then add `postgres`"

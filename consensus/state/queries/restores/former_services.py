@@ -9,7 +9,7 @@ from typing import NamedTuple
 from consensus.state.cluster import ClusterState
 from consensus.state.records.restores import FormerService
 from consensus.state.records.services import RevisionRecord
-from consensus.state.schema_changes import SchemaGate
+from consensus.state.schema_changes import SchemaChange
 from orca.model.ids import ProjectName, ServiceId, SpecRevision
 
 
@@ -22,7 +22,7 @@ class KeptRevision(NamedTuple):
 
 def is_restorable(state: ClusterState, project: ProjectName) -> bool:
     """Return whether `project` may have earlier data, so that the code and the secrets of that data must be kept."""
-    if state.schema < SchemaGate.FORMER_SERVICES or project in state.project_copies:
+    if state.schema < SchemaChange.FORMER_SERVICES or project in state.project_copies:
         return False
     if project in state.failover:
         return True

@@ -7,25 +7,25 @@ from consensus.state.cluster import ClusterState
 from consensus.state.queries.replicated_data.lookup import replicating_service
 from consensus.state.queries.restores.former_services import former_revisions
 from consensus.state.queries.services.releases import services_of
-from consensus.state.queries.volume_transfers import standbys_of
+from consensus.state.queries.volume_transfers import file_standbys_of
 from consensus.state.queries.volumes.groups import owners, reference
 from consensus.state.queries.volumes.locations import slots_of
 from consensus.state.records.failover import FailoverGroup
 from consensus.state.records.volume_transfers import VolumeRef
-from consensus.state.schema_changes import SchemaGate
+from consensus.state.schema_changes import SchemaChange
 from orca.model.spec.service import ServiceSpec
 from orca.model.volumes.storage import Volume, local_volumes
 
 
 def outlasts_volumes(state: ClusterState, group: FailoverGroup) -> bool:
     """Return whether the history of `group` stays after its volumes are removed. A preview's data is disposable."""
-    is_supported = state.schema >= SchemaGate.HISTORY_AFTER_REMOVAL
+    is_supported = state.schema >= SchemaChange.HISTORY_AFTER_REMOVAL
     return is_supported and group.keeps_history and group.project not in state.project_copies
 
 
 def may_return_to_pool(state: ClusterState, group: FailoverGroup, volume: str) -> bool:
     """Return whether `volume` is outside the pool of `group`, and a restore may put it back there."""
-    if state.schema < SchemaGate.HISTORY_AFTER_REMOVAL or volume in group.volume_ids:
+    if state.schema < SchemaChange.HISTORY_AFTER_REMOVAL or volume in group.volume_ids:
         return False
     record = state.volumes.get(volume)
     if record is None:
@@ -34,7 +34,7 @@ def may_return_to_pool(state: ClusterState, group: FailoverGroup, volume: str) -
 
     if record.lost or set(owners(record)) - {group.owner}:
         return False
-    if standbys_of(state, (volume,)) or replicating_service(state, (volume,)) is not None:
+    if file_standbys_of(state, (volume,)) or replicating_service(state, (volume,)) is not None:
         return False
     # A volume that its service keeps out of the pool stays out, unless the whole project was deployed again.
     present = services_of(state, group.project)

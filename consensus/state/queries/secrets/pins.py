@@ -2,7 +2,7 @@
 
 A revision pins one version of each secret that it references. `state.secrets` holds the present versions, and
 `state.secret_versions` the earlier ones that a retained revision still pins. A revision from before
-`SchemaGate.SECRET_PINS` has no pins and uses the present versions; it is pinned to them just before one changes.
+`SchemaChange.SECRET_PINS` has no pins and uses the present versions; it is pinned to them just before one changes.
 """
 
 from collections.abc import Mapping

@@ -11,7 +11,7 @@ import msgspec
 from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
-from consensus.state.schema_changes import SchemaGate
+from consensus.state.schema_changes import SchemaChange
 from orca.model.ids import NodeId, ServiceId
 from orca.model.network.allowed_hosts import canonical_address
 from orca.model.replicas.allocation import Allocation, DesiredStatus
@@ -109,7 +109,7 @@ def choose_home(state: ClusterState, service: ServiceId, before: ServiceSpec | N
     """Record the home of a service that node `here` has deployed over `before`; return whether that changed it."""
     record = state.services[service]
     home = None if has_explicit_placement(record.spec) or record.home not in state.nodes else record.home
-    if state.schema >= SchemaGate.HOST_HOMES and host_tie(record.spec):
+    if state.schema >= SchemaChange.HOST_HOMES and host_tie(record.spec):
         was_tied = before is not None and _host_dependency(before) is not None
         running = _running_node(state, service) if was_tied else None
         home = _address_owner(state, record.spec) or home or running or here

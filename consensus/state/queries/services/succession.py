@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
 from consensus.state.records.services import FormerNodes, ServiceRecord
-from consensus.state.schema_changes import SchemaGate
+from consensus.state.schema_changes import SchemaChange
 from orca.model.ids import NodeId
 from orca.model.replicas.allocation import Allocation, DesiredStatus
 from orca.model.spec.service import ContainerImage, ServiceSpec
@@ -26,7 +26,7 @@ def container_key(template: str) -> str:
 
 def restarted_template(state: ClusterState, template: str, tag: str) -> str:
     """Return a template that replaces the replicas of `template`, and keeps their files. `tag` makes it unique."""
-    if state.schema < SchemaGate.OWN_FILES:
+    if state.schema < SchemaChange.OWN_FILES:
         return f"{template.partition('+')[0]}+{tag}"
     return f"{container_key(template)}{_RESTART_MARK}{tag}"
 
@@ -34,7 +34,7 @@ def restarted_template(state: ClusterState, template: str, tag: str) -> str:
 def keeps_files(state: ClusterState, spec: ServiceSpec) -> bool:
     """Return whether the replicas of `spec` pass their files on. Orca rebuilds a database's member by itself."""
     is_writable = isinstance(spec.source, ContainerImage) and not spec.source.read_only
-    return state.schema >= SchemaGate.OWN_FILES and is_writable and not spec.is_job and spec.postgres is None
+    return state.schema >= SchemaChange.OWN_FILES and is_writable and not spec.is_job and spec.postgres is None
 
 
 def is_same_container(spec: ServiceSpec, earlier: Allocation, later: Allocation) -> bool:

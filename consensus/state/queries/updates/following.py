@@ -7,7 +7,7 @@ from consensus.state.queries.ingress.traffic_claims import granted_projects
 from consensus.state.queries.services.releases import services_of
 from consensus.state.records.following import NewImage, TagRecord
 from consensus.state.records.services import ServiceRecord
-from consensus.state.schema_changes import SchemaGate
+from consensus.state.schema_changes import SchemaChange
 from orca.model.ids import ProjectName, ServiceId, WebhookId
 from orca.model.images.pins import image_of, pin_of
 from orca.model.images.references import parse_reference
@@ -28,7 +28,7 @@ def why_not_followed(state: ClusterState, record: ServiceRecord) -> str:
         if source.origin is None or source.origin.source:
             return "the image was built here"
         # Any other image may have been pulled, from a registry that could not confirm it at the time.
-        if state.schema < SchemaGate.FAILED_CHECKS:
+        if state.schema < SchemaChange.FAILED_CHECKS:
             return "its registry has not confirmed the image"
     if parse_reference(source.image).digest:
         return "the image is named by its digest"

@@ -10,10 +10,10 @@ from consensus.state.queries.replicated_data.lookup import (
     member_groups,
     replicated_data,
 )
-from consensus.state.queries.volume_transfers import barred_nodes, standbys_of
+from consensus.state.queries.volume_transfers import barred_nodes, file_standbys_of
 from consensus.state.records.failover import EMPTIED
 from consensus.state.records.volumes import VolumeLocation
-from consensus.state.schema_changes import SchemaGate
+from consensus.state.schema_changes import SchemaChange
 from orca.model.ids import NodeId, ServiceId, display_name
 from orca.model.replicas.allocation import Allocation
 from orca.model.spec.service import ServiceSpec
@@ -124,12 +124,12 @@ def must_have_files(state: ClusterState, volume: str, node: NodeId) -> bool:
 
     Only the main volume of a group does. The others include directories for sockets and temporary files.
     """
-    return any(one.data_at_ms and one.main_volume == volume for one in standbys_of(state, (volume,), node))
+    return any(one.data_at_ms and one.main_volume == volume for one in file_standbys_of(state, (volume,), node))
 
 
 def describe_replacement(state: ClusterState, volume: str, node: NodeId) -> str:
     """Describe a volume that no longer has its fingerprint on `node`, and how to resolve that."""
-    has_standby = any(one.data_at_ms for one in standbys_of(state, (volume,), node))
+    has_standby = any(one.data_at_ms for one in file_standbys_of(state, (volume,), node))
     label = volume_label(volume, state.volumes[volume].path if volume in state.volumes else "")
     way = f"run `orca volume promote {volume}`" if has_standby else "restore a backup"
     if restore := history_command(state, volume):
@@ -149,7 +149,7 @@ def has_moved_away(state: ClusterState, allocation: Allocation, volume: str) -> 
 
 def has_home_elsewhere(state: ClusterState, allocation: Allocation, spec: ServiceSpec) -> bool:
     """Return whether the replica's data is not, or must not be, on its node, as after a move that it has outlived."""
-    if state.schema < SchemaGate.STORAGE or spec.is_global:
+    if state.schema < SchemaChange.STORAGE or spec.is_global:
         return False
     for volume in pinned_volumes(spec, allocation.slot):
         homes = state.volumes[volume.id].homes if volume.id in state.volumes else ()

@@ -10,7 +10,7 @@ from consensus.state.cluster import ClusterState
 from consensus.state.queries.volumes.groups import is_inside
 from consensus.state.queries.volumes.locations import data_nodes
 from consensus.state.schema import explain_unfinished_upgrade
-from consensus.state.schema_changes import SchemaGate
+from consensus.state.schema_changes import SchemaChange
 from node.app_data.volumes.bind_path_inspection import Findings
 from node.app_data.volumes.sent_files.layers import place_of, places_of
 from node.app_data.volumes.sent_files.messages import FileList, ReviewRequest, ReviewResponse
@@ -56,8 +56,8 @@ async def review_files(
     state: ClusterState, specs: Sequence[ServiceSpec], checkouts: Mapping[str, Checkout], found: Findings, ask: AskNode
 ) -> tuple[list[ServiceSpec], list[str]]:
     """Return `specs` with the labels that name their files, and warnings. Raises OrcaError, as for a conflict."""
-    if state.schema < SchemaGate.SENT_FILES and (checkouts or any(map(files_labels, specs))):
-        raise NotAvailableError(explain_unfinished_upgrade(state, SchemaGate.SENT_FILES))
+    if state.schema < SchemaChange.SENT_FILES and (checkouts or any(map(files_labels, specs))):
+        raise NotAvailableError(explain_unfinished_upgrade(state, SchemaChange.SENT_FILES))
 
     warnings: list[str] = []
     reviewed: set[tuple[ServiceId, str]] = set()

@@ -11,8 +11,8 @@ from consensus.state.commands.volume_transfers import ReportCleanup
 from consensus.state.queries.volumes.groups import owners
 from consensus.state.records.volume_transfers import Cleanup, LeftoverRecord
 from node.app_data.volumes.transfer.context import TransferContext, failure_text
+from node.app_data.volumes.transfer.file_standby_manifest import manifest_path
 from node.app_data.volumes.transfer.local_volumes import LocalVolume, on_disk
-from node.app_data.volumes.transfer.standby_manifest import manifest_path
 from node.runtime.volume_directory import sync_file_system
 from orca.errors import ConflictError, OrcaError
 from orca.model.events import EventKind, Severity

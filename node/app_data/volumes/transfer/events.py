@@ -7,8 +7,8 @@ from typing import Final
 import trio
 
 from consensus.state.queries.volume_transfers import stale_at_ms
-from consensus.state.records.volume_transfers import MoveRecord, StandbyRecord
-from consensus.state.tables.services import declares_standby
+from consensus.state.records.volume_transfers import FileStandbyRecord, MoveRecord
+from consensus.state.tables.services import declares_file_standby
 from node.app_data.volumes.transfer.context import TransferContext
 from node.store.event_log import EventLog
 from orca.model.events import EventKind, Severity
@@ -47,7 +47,9 @@ class TransferEvents:
             ended = {one.id for one in moves if one.phase.is_over}
             self._report_standbys()
             await trio.sleep(PAUSE_S)
-            is_watching = context.state.standbys or self._stale or context.state.service_table.where(declares_standby)
+            is_watching = (
+                context.state.standbys or self._stale or context.state.service_table.where(declares_file_standby)
+            )
             with trio.move_on_after(CHECK_S if is_watching else math.inf):
                 await context.observed.wait_change(seen)
 
@@ -75,7 +77,7 @@ class TransferEvents:
             context.record(EventKind.STANDBY_STALE, message, Severity.WARNING, subject=volume)
 
 
-def _describe(standby: StandbyRecord, now_ms: int) -> str:
+def _describe(standby: FileStandbyRecord, now_ms: int) -> str:
     at_ms = standby.data_at_ms
     age = "has no complete copy" if at_ms is None else f"is {format_duration(round((now_ms - at_ms) / 1000))} old"
     return f"the standby on {standby.target_name} {age}" + (f": {standby.failure}" if standby.failure else "")

@@ -13,7 +13,7 @@ from consensus.scheduler.moves.volume_moves import Runs, may_have_started, runs_
 from consensus.state.queries.volume_transfers import BEFORE_SWITCH
 from consensus.state.queries.volumes.groups import allocations_using, outermost, owners
 from consensus.state.queries.volumes.locations import describe_replacement
-from consensus.state.records.volume_transfers import MoveRecord, StandbyRecord, VolumeRef
+from consensus.state.records.volume_transfers import FileStandbyRecord, MoveRecord, VolumeRef
 from node.app_data.backups.restore_locks import RestoreLocks
 from node.app_data.volumes.transfer import rsync
 from node.app_data.volumes.transfer.changed_files import send_changed
@@ -101,7 +101,7 @@ class Sender:
         finally:
             self.sessions -= Counter((first.transfer,))
 
-    def _transfer(self, name: str, peer: NodeId) -> MoveRecord | StandbyRecord:
+    def _transfer(self, name: str, peer: NodeId) -> MoveRecord | FileStandbyRecord:
         """Return a transfer from this node to `peer`, or raise ConflictError if it must not go on."""
         state, node = self._context.state, self._context.node
         move = state.volume_moves.get(name)
@@ -187,7 +187,7 @@ class Sender:
                 assert_never(request)
         await session.respond(done)
 
-    async def _freeze(self, session: _Session, transfer: MoveRecord | StandbyRecord) -> None:
+    async def _freeze(self, session: _Session, transfer: MoveRecord | FileStandbyRecord) -> None:
         if isinstance(transfer, MoveRecord):
             await self._wait_until_stopped(session)
             await self._ownership.record_copy()
@@ -204,13 +204,13 @@ class Sender:
         await self._check_still(session)
         await session.pause.enter_async_context(self._pause.paused(transfer.id, writers, transfer.pause_max_ms / 1000))
 
-    async def _thaw(self, session: _Session, transfer: MoveRecord | StandbyRecord) -> None:
+    async def _thaw(self, session: _Session, transfer: MoveRecord | FileStandbyRecord) -> None:
         await self._check_still(session)
         if session.runs is not None and may_have_started(session.runs, self._runs(transfer)):
             raise ConflictError("a replica started or stopped during the last pass")
         await session.pause.aclose()
 
-    def _runs(self, transfer: MoveRecord | StandbyRecord) -> Runs:
+    def _runs(self, transfer: MoveRecord | FileStandbyRecord) -> Runs:
         return runs_of_users(self._context.replica.situation(), self._context.node, transfer.volume_ids)
 
     async def _wait_until_stopped(self, session: _Session) -> None:

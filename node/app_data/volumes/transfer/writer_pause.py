@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 import trio
 
 from node.app_data.volumes.transfer.local_volumes import on_disk
-from node.runtime.pause_lock import PauseGate
+from node.runtime.pause_lock import PauseLock
 from orca.errors import ConflictError
 from orca.model.units import format_duration
 
@@ -21,10 +21,10 @@ if TYPE_CHECKING:
 class WriterPause:
     """Pauses containers. `directory` lists them meanwhile, in case the guard is killed along with the daemon."""
 
-    def __init__(self, engine: str, directory: Path, gate: PauseGate) -> None:
+    def __init__(self, engine: str, directory: Path, pause_lock: PauseLock) -> None:
         self._engine = engine
         self._directory = directory
-        self._gate = gate
+        self._pause_lock = pause_lock
 
     async def recover(self) -> None:
         """Resume the containers that an earlier daemon left paused."""
@@ -44,8 +44,8 @@ class WriterPause:
         await on_disk(self._directory.mkdir, mode=0o700, exist_ok=True)
         await on_disk(note.write_text, " ".join(containers))
         allocations = {one.allocation for one in writers if one.allocation is not None}
-        await self._gate.wait_for_all(allocations)  # the end of another pause would resume them too early
-        with self._gate.closed(allocations):
+        await self._pause_lock.wait_for_all(allocations)  # the end of another pause would resume them too early
+        with self._pause_lock.closed(allocations):
             guard = await trio.lowlevel.open_process(
                 self._command(limit_s, containers),
                 stdin=subprocess.PIPE,

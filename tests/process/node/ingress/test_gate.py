@@ -17,7 +17,7 @@ from node.network.address_set import AddressSet
 from node.proxy.transport.buffered_socket import bare_socket
 from node.proxy.transport.socket_pairs import open_connection_pair
 from node.proxy.upload_window import WINDOW_BYTES_MIN
-from tests.process.node.proxy.test_output_gate import has_nothing
+from tests.process.node.proxy.test_output_hold import has_nothing
 from tests.process.node.proxy.test_tcp_passthrough import reach
 from tests.support.apps import port_server
 from tests.support.apps.port_clients import observe

@@ -25,7 +25,7 @@ from node.app_data.replication.permits.permit import Permit
 from node.app_data.replication.rounds import LeasedData
 from node.ingress.gate import processes
 from tests.process.node.ingress.test_gate import assert_echoes, echo, only_gate
-from tests.process.node.proxy.test_output_gate import has_nothing
+from tests.process.node.proxy.test_output_hold import has_nothing
 from tests.process.node.proxy.test_tcp_passthrough import reach
 from tests.recorded.pool_images import POOL_BYTES
 from tests.support.node.gates import HOLD, running_daemon, table_for

@@ -20,7 +20,7 @@ from node.runtime.wasm.http_server import Limits
 from orca.model.spec.route_rules import RouteRules
 from tests.process.node.proxy import test_mesh_tunnels as mesh
 from tests.process.node.proxy.test_http2 import speak
-from tests.process.node.proxy.test_output_gate import HOLD
+from tests.process.node.proxy.test_output_hold import HOLD
 from tests.process.node.proxy.test_wasm_direct_calls import NOWHERE, inside_world
 from tests.process.node.proxy.test_workers import crewed_world, wait_until_applied, wait_until_both_listen
 from tests.support.certificates import TestAuthority

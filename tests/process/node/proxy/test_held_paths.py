@@ -11,7 +11,7 @@ from node.proxy.serving.fast_parser import PlainReader
 from orca.model.failover.settings import HELD_METHODS
 from orca.model.spec.route_rules import AskSpec, RouteRules
 from tests.process.node.ingress.test_gate_permits import needs_pool, owner  # noqa: F401 - a fixture
-from tests.process.node.proxy.test_output_gate import (
+from tests.process.node.proxy.test_output_hold import (
     CHUNKED,
     HOLD,
     READ_HOLD,

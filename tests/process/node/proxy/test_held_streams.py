@@ -11,7 +11,7 @@ from node.proxy.transport.upstream_pool import dial_local
 from orca.model.spec.ingress import RelayedPort
 from orca.model.spec.route_rules import RouteRules
 from orca.model.spec.service import RouteSpec
-from tests.process.node.proxy.test_output_gate import CHUNKED, HOLD, Standby, has_nothing, request, serve
+from tests.process.node.proxy.test_output_hold import CHUNKED, HOLD, Standby, has_nothing, request, serve
 from tests.process.node.proxy.test_tcp_passthrough import echo, reach
 from tests.support.node.proxy.proxy_world import proxy_world
 from tests.support.ports import free_port

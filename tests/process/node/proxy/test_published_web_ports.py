@@ -12,7 +12,7 @@ from node.proxy.transport.upstream_pool import SILENCE_MS, UpstreamPool, dial_lo
 from orca.model.spec.ingress import RelayedPort
 from orca.model.spec.service import RouteSpec
 from tests.process.node.proxy.test_held_streams import client_hello, record_clients
-from tests.process.node.proxy.test_output_gate import HOLD, Standby, has_nothing
+from tests.process.node.proxy.test_output_hold import HOLD, Standby, has_nothing
 from tests.process.node.proxy.test_tcp_passthrough import reach
 from tests.support.node.proxy.proxy_world import Peer, TrioClock, proxy_world, simple, until
 

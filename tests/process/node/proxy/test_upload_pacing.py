@@ -10,12 +10,12 @@ import pytest
 import trio
 from msgspec.structs import replace
 
-from node.proxy import output_gate, upload_window
+from node.proxy import output_hold, upload_window
 from node.proxy.limits import ProxyLimits
 from node.proxy.transport.buffered_socket import READ_BYTES
 from orca.model.spec.route_rules import RouteRules
 from tests.process.node.proxy.test_http2 import speak
-from tests.process.node.proxy.test_output_gate import CHUNKED, HOLD, Standby, has_nothing, request, serve
+from tests.process.node.proxy.test_output_hold import CHUNKED, HOLD, Standby, has_nothing, request, serve
 from tests.process.node.proxy.test_workers import crewed_world, wait_until_applied, wait_until_both_listen
 from tests.support.certificates import TestAuthority
 from tests.support.node.proxy.proxy_world import OK, length_of, proxy_world, until
@@ -123,7 +123,7 @@ async def test_upload_without_a_hold_is_not_paced():
 @pytest.mark.parametrize("outcome", ["fails", "takes too long"])
 async def test_pacing_ends_but_the_request_succeeds_if_a_pause(monkeypatch, outcome):
     if outcome == "takes too long":
-        monkeypatch.setattr(output_gate, "PAUSE_MAX_S", 0.05)
+        monkeypatch.setattr(output_hold, "PAUSE_MAX_S", 0.05)
     async with proxy_world() as world:
         upstream = await serve(world)
         standby = Standby(world)
@@ -201,7 +201,7 @@ async def test_rejection_during_a_pause_reaches_the_client():
         await peer.send(b"HTTP/1.1 413 X\r\nContent-Length: 0\r\n\r\n")
         await peer.rest()
 
-    async with proxy_world(time_max_s=output_gate.PAUSE_MAX_S / 2) as world:
+    async with proxy_world(time_max_s=output_hold.PAUSE_MAX_S / 2) as world:
         await serve(world, reject)
         standby = Standby(world)
         client = await start_upload(world, request(body=bytes(2 * MIB)))
@@ -225,7 +225,7 @@ async def test_response_that_begins_during_a_pause_gets_the_rest_of_the_body_and
         await peer.exactly(length - MIB)
         await peer.send(b"2\r\nok\r\n0\r\n\r\n")
 
-    async with proxy_world(time_max_s=output_gate.PAUSE_MAX_S / 2) as world:
+    async with proxy_world(time_max_s=output_hold.PAUSE_MAX_S / 2) as world:
         upstream = await serve(world, begin_early)
         standby = Standby(world)
         client = await start_upload(world, request(body=bytes(4 * MIB)))
@@ -241,7 +241,7 @@ async def test_response_that_begins_during_a_pause_gets_the_rest_of_the_body_and
 
 
 async def test_client_that_resets_during_a_pause_ends_the_request():
-    async with proxy_world(time_max_s=output_gate.PAUSE_MAX_S / 2) as world:
+    async with proxy_world(time_max_s=output_hold.PAUSE_MAX_S / 2) as world:
         upstream = await serve(world)
         standby = Standby(world)
         client = await start_upload(world, request(body=bytes(2 * MIB)))

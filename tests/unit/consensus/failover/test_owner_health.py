@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from consensus.scheduler.failover.owner_health import FAILED_TRIAL_MS
 from node.app_data.failover.events import FailoverEvents
-from node.app_data.pool_members.start_guard import StartGate
+from node.app_data.pool_members.start_guard import StartGuard
 from orca.model.events import EventKind
 from orca.model.failover.reports import CopyFault
 from orca.model.replicas.allocation import Phase
@@ -40,16 +40,16 @@ def running(failover=SETTING):
 def test_owner_whose_writes_reach_no_standby_is_replaced_after_twenty_seconds(failover):
     world, owner, name = running(failover)
     (replica,) = world.state.allocations.values()
-    gate = StartGate(owner)
+    guard = StartGuard(owner)
     world.faults = {name: STUCK}
     world.run(19)
     assert world.group.owner == owner
-    assert not gate.is_replaced(world.state, replica.service, replica.id)
+    assert not guard.is_replaced(world.state, replica.service, replica.id)
 
     world.run(2)
     assert world.group.owner != owner
-    assert gate.is_replaced(world.state, replica.service, replica.id)
-    assert not gate.is_replaced(world.state, "plain/db", "other")
+    assert guard.is_replaced(world.state, replica.service, replica.id)
+    assert not guard.is_replaced(world.state, "plain/db", "other")
 
 
 def test_stuck_owner_stays_unless_two_other_nodes_are_healthy():

@@ -20,21 +20,21 @@ from consensus.state.commands import (
 from consensus.state.commands.volume_transfers import (
     BeginSwitch,
     CancelMove,
-    ExtendStandby,
+    ExtendFileStandby,
     FailMove,
     FinishMove,
     MoveVolume,
-    PromoteStandby,
-    RemoveStandby,
+    PromoteFileStandby,
+    RemoveFileStandby,
     ReportCleanup,
     ReportMoveProgress,
     ReportRefresh,
-    SetStandby,
+    SetFileStandby,
     SwitchOwner,
 )
 from consensus.state.queries.volumes.groups import owners
 from consensus.state.queries.volumes.locations import has_home_elsewhere
-from consensus.state.schema_changes import SchemaGate
+from consensus.state.schema_changes import SchemaChange
 from orca.model.replicas.allocation import DesiredStatus
 
 
@@ -76,7 +76,7 @@ def on_present_state(command: Command, state: ClusterState, index: int) -> Comma
 
 def _without_harmful_pin(command: Command, state: ClusterState) -> Command:
     """No release has proposed such a pin. `test_volume_homes` shows what schema 2 would do with it."""
-    if not isinstance(command, PinImage) or state.schema >= SchemaGate.VOLUME_IDENTITY:
+    if not isinstance(command, PinImage) or state.schema >= SchemaChange.VOLUME_IDENTITY:
         return command
     running = (one for one in state.allocations_of(command.service) if one.desired is DesiredStatus.RUNNING)
     if any(has_home_elsewhere(state, one, state.spec_of(one)) for one in running):
@@ -91,14 +91,14 @@ def _fitting_transfer(command: Command, state: ClusterState, index: int) -> Comm
     replace = msgspec.structs.replace
     moves = [one.id for one in state.volume_moves.values() if not one.phase.is_over]
     match command:
-        case MoveVolume() | SetStandby():
+        case MoveVolume() | SetFileStandby():
             return replace(command, source=any_of(owners(state.volumes.get(command.volume)), command.source))
         case SwitchOwner() if moves:
             move = state.volume_moves[any_of(moves, command.move)]
             return replace(command, move=move.id, fingerprints={one.id: "f" for one in move.volumes})
         case CancelMove() | ReportMoveProgress() | BeginSwitch() | FinishMove() | FailMove():
             return replace(command, move=any_of(moves, command.move))
-        case RemoveStandby() | PromoteStandby() | ExtendStandby() | ReportRefresh():
+        case RemoveFileStandby() | PromoteFileStandby() | ExtendFileStandby() | ReportRefresh():
             return replace(command, standby=any_of(list(state.standbys), command.standby))
         case ReportCleanup():
             return replace(command, leftover=any_of(list(state.leftovers), command.leftover))

@@ -128,17 +128,17 @@ from consensus.state.commands.updates import BeginUpdate, ReportUpdate
 from consensus.state.commands.volume_transfers import (
     BeginSwitch,
     CancelMove,
-    ExtendStandby,
+    ExtendFileStandby,
     FailMove,
     FinishMove,
     MoveVolume,
-    PromoteStandby,
-    RemoveStandby,
+    PromoteFileStandby,
+    RemoveFileStandby,
     RemoveVolume,
     ReportCleanup,
     ReportMoveProgress,
     ReportRefresh,
-    SetStandby,
+    SetFileStandby,
     SwitchOwner,
 )
 from consensus.state.commands.volumes import RecordVolumeBackup
@@ -681,7 +681,7 @@ OF_TRANSFERS: list[Drawn] = [
     st.builds(MoveVolume, volume=VOLUMES, move=TRANSFERS, source=NODES, target=NODES, **STAMP),
     st.builds(CancelMove, volume=VOLUMES, move=TRANSFERS, **STAMP),
     st.builds(
-        SetStandby,
+        SetFileStandby,
         volume=VOLUMES,
         standby=TRANSFERS,
         source=NODES,
@@ -690,8 +690,8 @@ OF_TRANSFERS: list[Drawn] = [
         pause_max_ms=mostly(st.just(1_000), 0, 2**62),
         **STAMP,
     ),
-    st.builds(RemoveStandby, volume=VOLUMES, standby=TRANSFERS, **STAMP),
-    st.builds(PromoteStandby, volume=VOLUMES, standby=TRANSFERS, move=TRANSFERS, **STAMP),
+    st.builds(RemoveFileStandby, volume=VOLUMES, standby=TRANSFERS, **STAMP),
+    st.builds(PromoteFileStandby, volume=VOLUMES, standby=TRANSFERS, move=TRANSFERS, **STAMP),
     st.builds(
         RemoveVolume,
         volume=st.sampled_from(["default/data", "default/other"]),
@@ -712,7 +712,7 @@ OF_TRANSFERS: list[Drawn] = [
     ),
     st.builds(FinishMove, move=TRANSFERS, is_proven=st.booleans(), at_ms=TIMES),
     st.builds(FailMove, move=TRANSFERS, failure=TEXTS, at_ms=TIMES),
-    st.builds(ExtendStandby, standby=TRANSFERS, at_ms=TIMES),
+    st.builds(ExtendFileStandby, standby=TRANSFERS, at_ms=TIMES),
     st.builds(
         ReportRefresh,
         standby=TRANSFERS,
@@ -789,7 +789,7 @@ COPYING: tuple[Command, ...] = (
         at_ms=1,
         placements=(Allocation(id="c0", service="default/web", revision=2, template="u", slot=0, node="n-1"),),
     ),
-    SetStandby(
+    SetFileStandby(
         request_id="b",
         at_ms=1,
         actor="ann",

@@ -3,7 +3,7 @@
 import pytest
 
 from consensus.state.queries.replicated_data.lookup import group_of_service, replicated_data
-from consensus.state.records.volume_transfers import StandbyRecord, VolumeRef
+from consensus.state.records.volume_transfers import FileStandbyRecord, VolumeRef
 from node.services.views import service_view
 from simulations.postgres.host import SERVICE
 from tests.support.postgres_site import Site
@@ -15,7 +15,7 @@ def with_file_standby():
     site = Site(3, is_replicated=False)
     (owner,) = (allocation.node for allocation in site.state.allocations_of(SERVICE))
     target = min(site.hosts.keys() - {owner})
-    site.state.standbys["s"] = StandbyRecord(
+    site.state.standbys["s"] = FileStandbyRecord(
         id="s",
         volumes=(VolumeRef(id=VOLUME),),
         source=owner,

@@ -8,7 +8,7 @@ from consensus.raft.config import RaftConfig
 from consensus.state.queries.volumes.locations import volumes_on
 from consensus.state.records.backup_repository import ItemStatus, RepositoryRecord, RepositorySettings, RepositoryStatus
 from consensus.state.records.backups import BackupRecord, BackupsRecord, SavedVolume
-from consensus.state.records.volume_transfers import StandbyRecord, VolumeRef
+from consensus.state.records.volume_transfers import FileStandbyRecord, VolumeRef
 from consensus.state.records.volumes import VolumeLocation
 from gossip.swim.config import ORCA, WAN
 from node.services.node_loss.report import predict_losses
@@ -137,7 +137,7 @@ def test_only_copies_on_other_living_hosts_count():
     assert age_s("/usr/bin/rclone: orca-x.age") == 90
     ends = {"source": "n-a", "source_name": "a", "target": "n-b", "target_name": "b"}
     times = {"interval_ms": 1, "pause_max_ms": 1, "since_ms": 0, "data_at_ms": cluster.at_ms - 20_000}
-    cluster.state.standbys["s"] = StandbyRecord(id="s", volumes=(VolumeRef(id="default/data"),), **ends, **times)
+    cluster.state.standbys["s"] = FileStandbyRecord(id="s", volumes=(VolumeRef(id="default/data"),), **ends, **times)
     assert age_s("rclone: orca-x.age") == 20
     cluster.power_off("n-b")
     assert age_s("/backups/x.age") is None

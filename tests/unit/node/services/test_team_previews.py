@@ -14,7 +14,7 @@ from consensus.state.commands.services_and_plans import RemoveServices
 from consensus.state.commands.sso import PutSsoRule
 from consensus.state.queries.previews.specs import confined
 from consensus.state.records.previews import PreviewRecord
-from consensus.state.schema_changes import SchemaGate
+from consensus.state.schema_changes import SchemaChange
 from node.api.authentication import Authenticator
 from node.api.caller import caller_of
 from node.api.forwarded_identity import decode_identity, encode_identity, verify_identity
@@ -108,7 +108,7 @@ def test_unused_name_that_is_granted_to_others_is_lost_but_a_preview_is_shared()
 
 
 def test_upgrade_adds_no_present_former_or_promised_project_to_a_limit():
-    world = with_team(schema=SchemaGate.TEAM_PREVIEWS - 1)
+    world = with_team(schema=SchemaChange.TEAM_PREVIEWS - 1)
     for name in ("shop--present", "shop--former"):
         assert not world.deploy(name).error
     world.order(RemoveServices, project="shop--former")

@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from consensus.state.commands.base import SCHEMA
 from node.services.spec_adaptation import with_relayed_ports
-from node.services.updates.ways_in import gate_obstacles
+from node.services.updates.ways_in import shutting_obstacles
 from orca.model.spec.connectivity import with_network
 from orca.model.spec.network_options import NetworkDefinition
 from orca.model.spec.service import RouteSpec
@@ -24,7 +24,7 @@ def world():
 
 def obstacles(world, spec):
     adapted = with_relayed_ports(world.state, world.nodes, spec, is_confined=False)
-    return gate_obstacles(world.state, {node.id: node for node in world.nodes}, [adapted])
+    return shutting_obstacles(world.state, {node.id: node for node in world.nodes}, [adapted])
 
 
 @pytest.mark.parametrize(

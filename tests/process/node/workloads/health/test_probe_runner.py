@@ -11,7 +11,7 @@ from trio.testing import MockClock
 from node.core.clock.real_clock import SystemClock
 from node.runtime.docker.network import listening_sockets
 from node.workloads.health.host_header import HostHeaders
-from node.workloads.health.machine import BecameReady, BecameUnready, PortGate
+from node.workloads.health.machine import BecameReady, BecameUnready, PortWait
 from node.workloads.health.probe_runner import AcceptCheck, CheckResult, HealthDriver, run_check
 from node.workloads.health.probe_selection import ProbeSet
 from orca.model.replicas.allocation import Endpoint
@@ -131,7 +131,7 @@ async def test_program_that_loads_for_longer_than_the_accept_wait_is_not_ready_u
         await nursery.start(driver.run)
         driver.start(
             "a",
-            ProbeSet(gate=PortGate(ports=(port,), accept_wait_s=1e-9)),
+            ProbeSet(pause_lock=PortWait(ports=(port,), accept_wait_s=1e-9)),
             endpoints=lambda: [Endpoint(port=port, host="127.0.0.1", host_port=port)],
             main_port=port,
             exec_=None,

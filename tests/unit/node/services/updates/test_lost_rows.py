@@ -123,8 +123,8 @@ def test_second_file_with_the_same_tables_must_have_the_rows_too(original, copy,
 def test_control_decides_which_tables_are_emptied_as_a_routine():
     control = with_routine_tables(findings(), findings(sessions=0).databases, has_restarted=False)
     control = with_routine_tables(Findings(databases=control), findings().databases, has_restarted=True)
-    at_the_gate = Findings(databases={FILE: replace(database(BEFORE), routine_tables=control[FILE].routine_tables)})
-    assert lost_tables(at_the_gate, findings(sessions=0, posts=0)) == ["posts"]
+    when_shut = Findings(databases={FILE: replace(database(BEFORE), routine_tables=control[FILE].routine_tables)})
+    assert lost_tables(when_shut, findings(sessions=0, posts=0)) == ["posts"]
 
 
 @pytest.mark.parametrize(
@@ -171,5 +171,5 @@ def test_findings_of_an_earlier_release_have_no_counts():
 @pytest.mark.parametrize(("rows_seen", "lost"), [([1, 0, 1], []), ([1, 1, 1], ["requests"]), ([], ["requests"])])
 def test_row_of_a_request_in_progress_at_the_gate_may_go_but_one_that_has_stayed_may_not(rows_seen, lost):
     readings = [findings(requests=rows).databases for rows in rows_seen]
-    at_the_gate = Findings(databases=with_passing_rows(findings(requests=1).databases, readings))
-    assert lost_tables(at_the_gate, findings(requests=0)) == lost
+    when_shut = Findings(databases=with_passing_rows(findings(requests=1).databases, readings))
+    assert lost_tables(when_shut, findings(requests=0)) == lost

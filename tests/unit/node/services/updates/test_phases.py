@@ -386,7 +386,7 @@ def test_databases_of_the_project_are_no_obstacle():
         (Action.FETCH_IMAGES, NotAvailableError, 30, True),
         (Action.FETCH_IMAGES, NotAvailableError, 90, False),
         (Action.START_PREVIEW, InvalidRequestError, 0, False),
-        (Action.CONFIRM_GATE, NotAvailableError, 0, False),
+        (Action.CONFIRM_SHUT, NotAvailableError, 0, False),
     ],
 )
 def test_step_is_retried_briefly_unless_that_is_futile_or_holds_up_clients(action, error, failing_s, is_retried):

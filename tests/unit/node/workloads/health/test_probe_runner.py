@@ -8,7 +8,7 @@ import trio
 from trio.testing import MockClock
 
 from node.runtime.interface import ExecRequest, LogStream
-from node.runtime.pause_lock import PauseGate
+from node.runtime.pause_lock import PauseLock
 from node.workloads.health.machine import BecameReady, BecameUnready, HealthTransition, LivenessFailed
 from node.workloads.health.probe_runner import CheckResult, ExecOutcome, HealthDriver, ProbeSet, exec_through, run_check
 from orca.errors import InstanceNotFoundError
@@ -158,8 +158,8 @@ def exec_probe(name: str, interval_s: float = 5.0) -> ProbeSpec:
 
 
 @asynccontextmanager
-async def running_driver(gate=None) -> AsyncIterator[HealthDriver]:
-    driver = HealthDriver(TrioClock(), gate)
+async def running_driver(pause_lock=None) -> AsyncIterator[HealthDriver]:
+    driver = HealthDriver(TrioClock(), pause_lock)
     async with trio.open_nursery() as nursery:
         await nursery.start(driver.run)
         yield driver
@@ -221,17 +221,17 @@ async def test_driver_reports_lost_readiness_and_failed_liveness(autojump_clock:
 
 
 async def test_replica_that_is_paused_on_purpose_fails_no_probe(autojump_clock):
-    told, gate, is_paused = Told(), PauseGate(), False
+    told, pause_lock, is_paused = Told(), PauseLock(), False
 
     async def call(_):
         await trio.sleep(0.5)  # so that the pause begins during a probe
         return ExecOutcome(exit_code=int(is_paused))
 
-    async with running_driver(gate) as driver:
+    async with running_driver(pause_lock) as driver:
         probes = ProbeSet(readiness=exec_probe("ready"), liveness=exec_probe("alive"))
         driver.start(ALLOCATION, probes, endpoints=tuple, main_port=None, exec_=call, publish=told.publish)
         await trio.sleep(10.25)
-        with gate.closed([ALLOCATION]):
+        with pause_lock.closed([ALLOCATION]):
             is_paused = True
             await trio.sleep(120.0)
             is_paused = False

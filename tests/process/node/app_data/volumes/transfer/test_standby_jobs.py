@@ -11,7 +11,7 @@ from consensus.state.cluster import Outcome
 from consensus.state.commands.volume_transfers import FailMove, SwitchOwner
 from consensus.state.records.volume_transfers import MoveRecord
 from node.app_data.volumes.transfer import changed_files
-from node.app_data.volumes.transfer.standby_jobs import StandbyJobs
+from node.app_data.volumes.transfer.file_standby_jobs import FileStandbyJobs
 from orca.model.volumes.views import MovePhase
 from tests.process.node.app_data.volumes.transfer.pair import Pair, assert_same
 from tests.support.node.standby import STANDBY
@@ -23,18 +23,18 @@ async def first_proposal(pair, job, name):
 
         async def settle(command):
             proposed.append(command)
-            if job is StandbyJobs.refresh:
+            if job is FileStandbyJobs.refresh:
                 del pair.state.standbys[STANDBY.id]  # ends the job
             return Outcome(revision=1)
 
         pair.target.settle = settle
-        await job(StandbyJobs(pair.target), name)
+        await job(FileStandbyJobs(pair.target), name)
     pair.state.standbys[STANDBY.id] = STANDBY
     return proposed[0]
 
 
 async def refresh(pair):
-    return await first_proposal(pair, StandbyJobs.refresh, STANDBY.id)
+    return await first_proposal(pair, FileStandbyJobs.refresh, STANDBY.id)
 
 
 async def promote(pair):
@@ -42,7 +42,7 @@ async def promote(pair):
     pair.state.volume_moves["p"] = MoveRecord(
         id="p", phase=MovePhase.SWITCHING, started_at_ms=0, changed_at_ms=0, standby=STANDBY.id, **names
     )
-    return await first_proposal(pair, StandbyJobs.promote, "p")
+    return await first_proposal(pair, FileStandbyJobs.promote, "p")
 
 
 @pytest.fixture

@@ -1,4 +1,4 @@
-"""Keep a process ready that becomes the DNS standby when the daemon exits or hangs.
+"""Keep a process ready that becomes the fallback DNS server when the daemon exits or hangs.
 
 Until then it is a shell, which needs a tenth of Python's memory, and which starts the release that is installed then.
 """
@@ -19,9 +19,9 @@ from node.network.dns.sockets import DnsSockets
 LOG_NAME: Final = "dns-standby.log"
 HEARTBEAT_S: Final = 0.5
 SILENCE_S: Final = 2
-"""With the standby's start, this must stay below the 4 s that Docker waits for a response."""
+"""With the fallback server's start, this must stay below the 4 s that Docker waits for a response."""
 DAEMON_RESUMED: Final = 75
-"""The exit code with which the standby asks the shell to wait again."""
+"""The exit code with which the fallback server asks the shell to wait again."""
 _SCRIPT: Final = f"""
 while :; do
   while read -r line <&1; do [ -n "$line" ] || exit; done
@@ -35,7 +35,7 @@ done &
 """
 
 
-class StandbyLauncher:
+class FallbackLauncher:
     """Controls the process that would serve the snapshot at `path`."""
 
     def __init__(self, path: Path) -> None:
@@ -74,10 +74,10 @@ class StandbyLauncher:
                 self._lifeline.send(line, socket.MSG_DONTWAIT)
 
     def _start(self, descriptors: list[int]) -> socket.socket:
-        standby = [sys.executable, "-m", "node.network.dns.standby", str(self._path), *map(str, descriptors)]
+        fallback = [sys.executable, "-m", "node.network.dns.standby", str(self._path), *map(str, descriptors)]
         ours, theirs = socket.socketpair()
         theirs.setsockopt(socket.SOL_SOCKET, socket.SO_RCVTIMEO, struct.pack("ll", SILENCE_S, 0))
         with ours, theirs:
             log = self._path.with_name(LOG_NAME)
-            start_detached(_SCRIPT, ["orca-dns-standby", *standby], descriptors, log, stdout=theirs.fileno())
+            start_detached(_SCRIPT, ["orca-dns-standby", *fallback], descriptors, log, stdout=theirs.fileno())
             return ours.dup()

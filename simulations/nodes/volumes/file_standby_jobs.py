@@ -2,14 +2,14 @@
 
 from consensus.scheduler.moves.volume_moves import finished_users
 from consensus.state.commands.volume_transfers import FailMove, ReportRefresh, SwitchOwner
-from consensus.state.records.volume_transfers import MoveRecord, StandbyRecord
+from consensus.state.records.volume_transfers import FileStandbyRecord, MoveRecord
 from orca.errors import ConflictError, OrcaError
 from simulations.nodes.volumes.context import POLL_S, Steps, TransferContext, situation_of
 from simulations.nodes.volumes.disk import Manifest
 from simulations.nodes.volumes.receiver import Receiver, install_copies
 
 
-class StandbyJobs:
+class FileStandbyJobs:
     """Each method is one job, which the driver cancels once it is no longer wanted."""
 
     def __init__(self, context: TransferContext) -> None:
@@ -45,7 +45,7 @@ class StandbyJobs:
     def _manifest(self, name: str) -> Manifest:
         return self._context.disk.manifests.get(name, Manifest())
 
-    def _refresh_once(self, standby: StandbyRecord) -> Steps[None]:
+    def _refresh_once(self, standby: FileStandbyRecord) -> Steps[None]:
         context, manifest = self._context, self._manifest(standby.id)
         receiver = Receiver(context, standby, manifest.next_generation)
         try:

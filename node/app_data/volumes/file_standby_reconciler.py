@@ -5,7 +5,7 @@ from typing import Final
 import trio
 
 from consensus.driver import ReplicaDriver
-from consensus.state.queries.volumes.declared_file_standbys import standby_changes
+from consensus.state.queries.volumes.declared_file_standbys import file_standby_changes
 from node.app_data.volumes.volume_operations import VolumeOperations
 from node.core.tasks.wakeup import Wakeup
 from orca.errors import OrcaError
@@ -15,7 +15,7 @@ _CHECK_S: Final = 2.0
 _AUTHOR: Final = Author(actor="standby")
 
 
-class StandbyReconciler:
+class FileStandbyReconciler:
     """`failures` says by volume why its standby cannot be set up."""
 
     def __init__(self, replica: ReplicaDriver, volumes: VolumeOperations) -> None:
@@ -28,9 +28,9 @@ class StandbyReconciler:
         while True:
             heard = decided.count
             failures = {}
-            for volume, request in list(standby_changes(self._replica.state)) if self._replica.is_leader else ():
+            for volume, request in list(file_standby_changes(self._replica.state)) if self._replica.is_leader else ():
                 try:
-                    await self._volumes.apply_standby(volume, request, _AUTHOR)
+                    await self._volumes.apply_file_standby(volume, request, _AUTHOR)
                 except OrcaError as error:
                     failures[volume] = f"cannot set up the standby: {error.message}"
             self.failures = failures

@@ -5,13 +5,13 @@ import pytest
 from consensus.state.commands import AcceptEmptyVolumes, ConfirmVolume, RemoveNode, ReportMissingVolume
 from consensus.state.commands.volume_transfers import (
     CancelMove,
-    ExtendStandby,
+    ExtendFileStandby,
     FinishMove,
     MoveVolume,
-    PromoteStandby,
-    RemoveStandby,
+    PromoteFileStandby,
+    RemoveFileStandby,
     ReportRefresh,
-    SetStandby,
+    SetFileStandby,
 )
 from consensus.state.queries.volume_transfers import stale_at_ms
 from consensus.state.queries.volumes.locations import must_have_files
@@ -54,12 +54,12 @@ def with_merged_groups(second_target):
     ],
 )
 def test_invalid_standby_is_rejected(fields, refusal):
-    assert refusal in VolumeCluster.running().refusal(SetStandby, **{**SET, **fields})
+    assert refusal in VolumeCluster.running().refusal(SetFileStandby, **{**SET, **fields})
 
 
 def test_setting_a_standby_again_keeps_its_data_and_requests_a_refresh():
     cluster = with_standby()
-    cluster.do(SetStandby, **SET)
+    cluster.do(SetFileStandby, **SET)
     (standby,) = cluster.state.standbys.values()
     assert (standby.id, standby.interval_ms, standby.data_at_ms) == ("s1", 5_000, 77)
     assert (standby.requests, standby.served) == (2, 1)
@@ -68,9 +68,9 @@ def test_setting_a_standby_again_keeps_its_data_and_requests_a_refresh():
 
 def test_standby_moves_to_another_node_and_removal_deletes_its_data():
     cluster = with_standby()
-    cluster.do(SetStandby, **{**SET, "target": C})
+    cluster.do(SetFileStandby, **{**SET, "target": C})
     assert roles(cluster) == [(A, C, None)]
-    cluster.do(RemoveStandby, volume=DATA, standby="s2")
+    cluster.do(RemoveFileStandby, volume=DATA, standby="s2")
     assert (roles(cluster), cluster.leftovers()) == ([], [("delete-copy", B), ("delete-copy", C)])
     assert cluster.refusal(ReportRefresh, standby="s2", request=1).startswith("not_found")
 
@@ -78,7 +78,7 @@ def test_standby_moves_to_another_node_and_removal_deletes_its_data():
 def test_failed_refresh_keeps_the_last_pause_and_a_late_report_is_ignored():
     cluster = with_standby()
     cluster.refresh(pause_ms=40)
-    cluster.do(SetStandby, **SET)
+    cluster.do(SetFileStandby, **SET)
     cluster.refresh(failure="no space")
     cluster.do(ReportRefresh, standby="s1", request=1, data_at_ms=5)
     standby = cluster.state.standbys["s1"]
@@ -101,36 +101,36 @@ def test_two_standbys_that_swap_roles_in_one_move_stay_apart():
 def test_refreshed_standby_replaces_another_one_that_it_now_covers():
     """With both, neither could be named for a promotion."""
     cluster = with_merged_groups(C)
-    cluster.do(ExtendStandby, standby="s1")
+    cluster.do(ExtendFileStandby, standby="s1")
     cluster.refresh(failure="no space")
     assert list(cluster.state.standbys) == ["s1", "s2"]
     cluster.refresh()
     assert (list(cluster.state.standbys), cluster.leftovers()) == (["s1"], [("delete-copy", C)])
 
 
-@pytest.mark.parametrize("kind", [MoveVolume, SetStandby])
+@pytest.mark.parametrize("kind", [MoveVolume, SetFileStandby])
 def test_node_cannot_take_a_volume_while_it_keeps_the_standby_of_another_of_that_name(kind):
     cluster = VolumeCluster.running(database(replicas=2))
     cluster.set_standby(source=B, target=C)
-    fields = SET if kind is SetStandby else {"volume": DATA, "move": "m1", "source": A}
+    fields = SET if kind is SetFileStandby else {"volume": DATA, "move": "m1", "source": A}
     assert "c keeps the standby of the volume on b" in cluster.refusal(kind, **{**fields, "target": C})
 
 
 def test_promotion_needs_a_complete_copy_and_no_move():
     cluster = VolumeCluster.running()
-    assert cluster.refusal(PromoteStandby, **PROMOTE).startswith("not_found")
+    assert cluster.refusal(PromoteFileStandby, **PROMOTE).startswith("not_found")
     cluster.set_standby(is_refreshed=False)
-    assert "no complete copy" in cluster.refusal(PromoteStandby, **PROMOTE)
+    assert "no complete copy" in cluster.refusal(PromoteFileStandby, **PROMOTE)
     cluster.refresh()
     cluster.move("copying", target=C)
-    assert "cancel that first" in cluster.refusal(PromoteStandby, **PROMOTE)
+    assert "cancel that first" in cluster.refusal(PromoteFileStandby, **PROMOTE)
 
 
 def test_promotion_forgets_the_source_and_has_it_set_its_data_aside():
     cluster = with_standby()
     cluster.lose("a")
     cluster.begin_promotion()
-    assert "is being promoted" in cluster.refusal(RemoveStandby, volume=DATA, standby="s1")
+    assert "is being promoted" in cluster.refusal(RemoveFileStandby, volume=DATA, standby="s1")
     cluster.switch("p1", data_at_ms=99)
     assert cluster.copies() == []
     assert cluster.state.volume_moves["p1"].data_at_ms == 99
@@ -168,15 +168,15 @@ def test_standby_on_a_removed_node_stays_unusable_after_a_late_report():
     cluster.begin_promotion()
     cluster.do(RemoveNode, node=B, is_forced=True)
     assert cluster.move_phase("p1") == "failed"
-    for kind, fields in ((ReportRefresh, {"request": 1, "data_at_ms": 88}), (ExtendStandby, {})):
+    for kind, fields in ((ReportRefresh, {"request": 1, "data_at_ms": 88}), (ExtendFileStandby, {})):
         assert "b was removed" in cluster.refusal(kind, standby="s1", **fields)
-    assert "no complete copy" in cluster.refusal(PromoteStandby, **{**PROMOTE, "move": "p2"})
+    assert "no complete copy" in cluster.refusal(PromoteFileStandby, **{**PROMOTE, "move": "p2"})
 
 
 def test_standby_gains_new_volumes_and_promotes_only_those_it_has():
     cluster = with_standby()
     cluster.deploy(database("data", "wal"))
-    cluster.do(ExtendStandby, standby="s1")
+    cluster.do(ExtendFileStandby, standby="s1")
     assert cluster.state.standbys["s1"].volume_ids == {DATA, WAL}
     cluster.begin_promotion()
     cluster.switch("p1", fingerprints={DATA: "f"})

@@ -1,4 +1,4 @@
-"""Run DNS in the daemon, and keep the standby ready to replace it."""
+"""Run DNS in the daemon, and keep the fallback server ready to replace it."""
 
 import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
@@ -12,6 +12,7 @@ import trio
 
 from node.core.clock.polling import sleep_until_poll
 from node.core.state.observed_state_watch import WatchedObservedTable
+from node.network.dns.fallback_launcher import FallbackLauncher
 from node.network.dns.forwarder import BEHIND_STUB, RESOLV_CONF, domains_in, reachable, read_text, servers_in
 from node.network.dns.names import search_domain
 from node.network.dns.port_redirect import PortRedirect
@@ -19,7 +20,6 @@ from node.network.dns.snapshot import DnsSnapshot
 from node.network.dns.snapshot_builder import SnapshotBuilder
 from node.network.dns.snapshot_file import FILE_NAME, load_snapshot, save_snapshot
 from node.network.dns.sockets import DnsSockets, acquire_sockets
-from node.network.dns.standby_launcher import StandbyLauncher
 from node.runtime.interface import DnsConfig
 from orca.errors import RuntimeUnavailableError
 from orca.model.ids import ProjectName
@@ -38,7 +38,7 @@ SAVE_INTERVAL_S_MAX: Final = 0.5
 SAVE_PER_REPLICA_S: Final = 0.02
 """A larger snapshot is saved less often. The daemon itself always answers from the current state."""
 VERIFY_S: Final = 10.0
-"""Interval between checks that the standby is ready and that a firewall reload has not removed the redirect."""
+"""Interval between checks that the fallback server is ready and that a firewall reload has not removed the redirect."""
 
 
 class DnsService:
@@ -50,7 +50,7 @@ class DnsService:
         self._builder = builder
         self._observed = observed
         self._redirect = PortRedirect(address)
-        self._standby = StandbyLauncher(self._path)
+        self._fallback = FallbackLauncher(self._path)
         self._inherited: DnsSnapshot | None = None
         self._saved: DnsSnapshot | None = None
         self._failures: dict[str, str] = {}
@@ -69,7 +69,7 @@ class DnsService:
     async def listening(self) -> AsyncIterator[Callable[[], Awaitable[None]]]:
         """Take the sockets, and yield the function to run once the service addresses are known.
 
-        Until then the previous daemon's snapshot is served, and afterwards the standby takes over. Raises
+        Until then the previous daemon's snapshot is served, and afterwards the fallback server takes over. Raises
         RuntimeUnavailableError or OSError, perhaps in a group.
         """
         await trio.to_thread.run_sync(import_module, "node.network.dns.server")  # the import takes 150 ms
@@ -81,20 +81,20 @@ class DnsService:
         try:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(sockets.refuse_handovers)
-                nursery.start_soon(self._standby.send_heartbeats)
+                nursery.start_soon(self._fallback.send_heartbeats)
                 if self._inherited is not None:
                     nursery.start_soon(server.serve)
-                    await self._arm_standby(sockets)
+                    await self._arm_fallback(sockets)
                 await self._redirect.install()
                 yield partial(self._run, sockets, server)
                 nursery.cancel_scope.cancel()
         finally:
             sockets.close()
-            self._standby.release()
+            self._fallback.release()
 
     async def uninstall(self) -> None:
         """Leave nothing behind when the daemon stops: no container needs DNS."""
-        self._standby.dismiss()
+        self._fallback.dismiss()
         self._saved = None
         with contextlib.suppress(OSError):
             await trio.Path(self._path).unlink()
@@ -110,26 +110,26 @@ class DnsService:
             nursery.start_soon(self._keep_redirect)
             while True:
                 seen = self._observed.changes
-                await self._prepare_standby(sockets)
+                await self._prepare_fallback(sockets)
                 replicas = sum(len(one.replicas) for one in (self._saved or DnsSnapshot()).services)
                 await trio.sleep(min(max(SAVE_INTERVAL_S, replicas * SAVE_PER_REPLICA_S), SAVE_INTERVAL_S_MAX))
                 with trio.move_on_after(VERIFY_S):
                     await self._observed.wait_change(seen)
 
-    async def _prepare_standby(self, sockets: DnsSockets) -> None:
+    async def _prepare_fallback(self, sockets: DnsSockets) -> None:
         snapshot = self._builder.current()
         if snapshot is not self._saved:
             with self._reporting("save the DNS snapshot"):
                 await trio.to_thread.run_sync(save_snapshot, self._path, snapshot)
                 self._saved = snapshot
         if snapshot.containers:
-            await self._arm_standby(sockets)
+            await self._arm_fallback(sockets)
         else:
-            self._standby.dismiss()
+            self._fallback.dismiss()
 
-    async def _arm_standby(self, sockets: DnsSockets) -> None:
+    async def _arm_fallback(self, sockets: DnsSockets) -> None:
         with self._reporting("start the fallback DNS server"):
-            await self._standby.arm(sockets)
+            await self._fallback.arm(sockets)
 
     async def _keep_redirect(self) -> None:
         while True:

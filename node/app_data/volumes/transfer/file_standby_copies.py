@@ -2,11 +2,11 @@
 
 from collections.abc import Collection, Sequence
 
-from consensus.state.records.volume_transfers import StandbyRecord, Transfer
+from consensus.state.records.volume_transfers import FileStandbyRecord, Transfer
 from node.app_data.volumes.transfer.context import TransferContext
+from node.app_data.volumes.transfer.file_standby_manifest import Copy
 from node.app_data.volumes.transfer.local_volumes import LocalVolume, on_disk
 from node.app_data.volumes.transfer.messages import Part
-from node.app_data.volumes.transfer.standby_manifest import Copy
 from node.runtime.volume_directory import VolumeDirectory
 from orca.errors import ConflictError
 
@@ -27,7 +27,7 @@ async def is_intact(context: TransferContext, transfer: Transfer, standby: str, 
 
 
 async def check_not_emptied(
-    context: TransferContext, standby: StandbyRecord, old: Copy, new: Copy, identified: Collection[str]
+    context: TransferContext, standby: FileStandbyRecord, old: Copy, new: Copy, identified: Collection[str]
 ) -> None:
     """Raise ConflictError if `new` lacks all files of a volume that the source has not `identified`.
 
@@ -49,7 +49,9 @@ async def check_not_emptied(
         )
 
 
-async def main_volume(context: TransferContext, standby: StandbyRecord, copy: Copy, sizes_bytes: Sequence[int]) -> str:
+async def main_volume(
+    context: TransferContext, standby: FileStandbyRecord, copy: Copy, sizes_bytes: Sequence[int]
+) -> str:
     """Return the largest volume that has files in `copy`; empty if none has. `sizes_bytes` are those of its parts."""
     for _, part in sorted(zip(sizes_bytes, copy.parts, strict=True), key=lambda pair: -pair[0]):
         directory = await _directory(context, standby, part)

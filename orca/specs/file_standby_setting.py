@@ -10,7 +10,7 @@ from orca.specs.typed_cursor import Item, Section
 from orca.specs.value_checks import between, words
 
 
-def read_standby(item: Item) -> StandbySpec | None:
+def read_file_standby(item: Item) -> StandbySpec | None:
     """Read `true`, `false` or `{ to, every, max_pause }`."""
     default = StandbySpec()
     if not item.is_table:
@@ -23,7 +23,7 @@ def read_standby(item: Item) -> StandbySpec | None:
     )
 
 
-def find_standby_faults(spec: ServiceSpec) -> Iterator[Fault]:
+def find_file_standby_faults(spec: ServiceSpec) -> Iterator[Fault]:
     """Validate `standby`, and report a service that cannot have one."""
     if (standby := spec.standby) is None:
         return

@@ -6,15 +6,21 @@ from typing import Final
 import trio
 
 from consensus.scheduler.moves.volume_moves import finished_users
-from consensus.state.commands.volume_transfers import ExtendStandby, FailMove, ReportRefresh, SwitchOwner
+from consensus.state.commands.volume_transfers import ExtendFileStandby, FailMove, ReportRefresh, SwitchOwner
 from consensus.state.queries.volumes.groups import added_volumes
-from consensus.state.records.volume_transfers import MoveRecord, StandbyRecord
+from consensus.state.records.volume_transfers import FileStandbyRecord, MoveRecord
 from node.app_data.volumes.transfer.context import TransferContext, failure_text
+from node.app_data.volumes.transfer.file_standby_copies import check_not_emptied, is_intact, main_volume, seal_copy
+from node.app_data.volumes.transfer.file_standby_manifest import (
+    Copy,
+    Manifest,
+    load_manifest,
+    manifest_path,
+    save_manifest,
+)
 from node.app_data.volumes.transfer.installation import install_copies
 from node.app_data.volumes.transfer.local_volumes import on_disk
 from node.app_data.volumes.transfer.receiver import open_receiver
-from node.app_data.volumes.transfer.standby_copies import check_not_emptied, is_intact, main_volume, seal_copy
-from node.app_data.volumes.transfer.standby_manifest import Copy, Manifest, load_manifest, manifest_path, save_manifest
 from node.core.state.proposer import raise_if_rejected
 from orca.errors import ConflictError, OrcaError
 from orca.model.units import WallMs
@@ -24,7 +30,7 @@ SETTLE_MS: Final = 10_000
 """After two nodes swap roles, the replicas that have just started are not paused for this long, unless a user asks."""
 
 
-class StandbyJobs:
+class FileStandbyJobs:
     """Each method is one job, which the driver cancels once it is no longer wanted."""
 
     def __init__(self, context: TransferContext) -> None:
@@ -72,11 +78,11 @@ class StandbyJobs:
     async def _manifest(self, name: str) -> Manifest:
         return await on_disk(load_manifest, manifest_path(self._context.directory, name))
 
-    async def _refresh_once(self, standby: StandbyRecord) -> tuple[int, str]:
+    async def _refresh_once(self, standby: FileStandbyRecord) -> tuple[int, str]:
         """Return for how many milliseconds the writers were paused, and the main volume."""
         context = self._context
         if added_volumes(context.state, standby):
-            raise_if_rejected(await context.settle(ExtendStandby(at_ms=context.clock.wall(), standby=standby.id)))
+            raise_if_rejected(await context.settle(ExtendFileStandby(at_ms=context.clock.wall(), standby=standby.id)))
             standby = context.state.standbys.get(standby.id, standby)
         manifest = await self._manifest(standby.id)
         generation, previous = manifest.next_generation, manifest.previous

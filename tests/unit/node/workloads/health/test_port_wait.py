@@ -2,8 +2,8 @@
 
 import pytest
 
-from node.workloads.health.machine import BecameReady, BecameUnready, HealthMonitor, PortGate, ProbeKind, StartPeriod
-from node.workloads.health.probe_selection import needs_new_probes, probes_of, with_port_gate
+from node.workloads.health.machine import BecameReady, BecameUnready, HealthMonitor, PortWait, ProbeKind, StartPeriod
+from node.workloads.health.probe_selection import needs_new_probes, probes_of, with_port_wait
 from orca.model.spec.healthcheck import Healthcheck
 from orca.model.spec.ingress import IngressSpec, RelayedPort
 from orca.model.spec.service import ExecCheck, HttpCheck, PortSpec, ProbeSpec, RouteSpec, TcpCheck
@@ -31,26 +31,26 @@ HTTP, COMMAND = ProbeSpec(check=HttpCheck(path="/")), ProbeSpec(check=ExecCheck(
     ],
 )
 def test_update_needs_every_routed_port_and_a_restart_any(fields, in_update, afterwards):
-    assert gates(**fields) == (
-        in_update and PortGate(ports=in_update, accept_wait_s=30),
-        afterwards and PortGate(ports=afterwards, needs_all=False, patience_s=120),
+    assert port_waits(**fields) == (
+        in_update and PortWait(ports=in_update, accept_wait_s=30),
+        afterwards and PortWait(ports=afterwards, needs_all=False, patience_s=120),
     )
 
 
 def test_update_of_a_compose_backend_waits_a_while_for_an_exposed_port():
-    assert gates(healthcheck=Healthcheck()) == (
-        PortGate(ports=(80, 81), needs_all=False, patience_s=30, accept_wait_s=30),
+    assert port_waits(healthcheck=Healthcheck()) == (
+        PortWait(ports=(80, 81), needs_all=False, patience_s=30, accept_wait_s=30),
         None,
     )
 
 
-def gates(**fields):
-    """Return the gate of a replica that starts during an update, and of one that starts after it."""
+def port_waits(**fields):
+    """Return the port_wait of a replica that starts during an update, and of one that starts after it."""
     cluster, spec = ThreeNodes.running(make_spec()), make_spec(image="web:2", ports=PORTS, **fields)
     cluster.put(spec)
-    in_update = with_port_gate(probes_of(spec), spec, cluster.record()).gate
+    in_update = with_port_wait(probes_of(spec), spec, cluster.record()).port_wait
     cluster.settle()
-    return in_update, with_port_gate(probes_of(spec), spec, cluster.record()).gate
+    return in_update, with_port_wait(probes_of(spec), spec, cluster.record()).port_wait
 
 
 def transitions(monitor, opens_at):
@@ -69,13 +69,13 @@ def transitions(monitor, opens_at):
     [(None, None, None), (COMMAND, None, None), (None, COMMAND, StartPeriod(length_s=0, interval_s=5))],
 )
 def test_replica_says_what_it_waits_for_and_is_ready_when_the_port_opens(startup, readiness, period):
-    found = transitions(HealthMonitor(startup, readiness, None, 0, 120, period, PortGate(ports=(80,))), 15)
+    found = transitions(HealthMonitor(startup, readiness, None, 0, 120, period, PortWait(ports=(80,))), 15)
     assert found[-2:] == [(1, BecameUnready(reason="refused")), (15, BecameReady())]
     assert (0, BecameReady()) not in found
 
 
 def test_gate_with_patience_gives_up_and_probes_no_more():
-    monitor = HealthMonitor(None, None, None, 0, gate=PortGate(ports=(80,), patience_s=30))
+    monitor = HealthMonitor(None, None, None, 0, port_wait=PortWait(ports=(80,), patience_s=30))
     assert transitions(monitor, 1000)[-1] == (30, BecameReady())
     assert monitor.is_over()
 
@@ -88,8 +88,8 @@ def test_corrected_route_reaches_a_replica_that_waits_for_the_wrong_port():
 
 def test_adopted_replica_with_a_wrong_route_stays_in_service_unless_it_was_never_rolled_out():
     def last_transition():
-        gate = with_port_gate(probes_of(spec), spec, cluster.record(), age_s=3600).gate
-        return transitions(HealthMonitor(None, None, None, 0, gate=gate), 1000)[-1]
+        port_wait = with_port_wait(probes_of(spec), spec, cluster.record(), age_s=3600).port_wait
+        return transitions(HealthMonitor(None, None, None, 0, port_wait=port_wait), 1000)[-1]
 
     cluster, spec = ThreeNodes.running(), make_spec(ports=PORTS, routes=(SECOND,))
     cluster.put(spec)

@@ -8,7 +8,7 @@ from consensus.state.records.failover import UNATTACHED, FailoverPhase, VolumeCh
 from node.app_data.pool_members.start_guard import (
     ISOLATION_S,
     MountedVolumes,
-    StartGate,
+    StartGuard,
     hold_back_unstored,
     must_stop_writers,
 )
@@ -23,13 +23,13 @@ NOT_MOUNTED = "waiting for its volumes to be mounted from the failover pool"
 
 
 class Owner:
-    """The gate of a node that has mounted the project's volume."""
+    """The guard of a node that has mounted the project's volume."""
 
     def __init__(self):
         self.world = FailoverWorld.running()
         current = self.world.group
-        self.gate = StartGate(current.owner)
-        self.gate.mounted["shop"] = MountedVolumes(current.id, current.epoch, current.volume_ids)
+        self.guard = StartGuard(current.owner)
+        self.guard.mounted["shop"] = MountedVolumes(current.id, current.epoch, current.volume_ids)
         self.record("identity")
 
     def record(self, fingerprint):
@@ -42,7 +42,7 @@ class Owner:
     def permit(self):
         state = self.world.state
         (replica,) = (one for one in state.allocations.values() if one.desired is DesiredStatus.RUNNING)
-        return self.gate.restrict(state, {}).get(replica.id, NO_PERMIT)
+        return self.guard.restrict(state, {}).get(replica.id, NO_PERMIT)
 
 
 @pytest.fixture
@@ -56,9 +56,9 @@ def test_replica_starts_on_the_mounted_data_of_the_current_epoch(owner):
 
 @pytest.mark.parametrize("changes", [None, {"group": "another"}, {"epoch": 0}, {"volumes": frozenset()}])
 def test_replica_waits_for_any_other_mount(owner, changes):
-    mounted = owner.gate.mounted.pop("shop")
+    mounted = owner.guard.mounted.pop("shop")
     if changes is not None:
-        owner.gate.mounted["shop"] = mounted._replace(**changes)
+        owner.guard.mounted["shop"] = mounted._replace(**changes)
     assert (owner.permit().must_wait, owner.permit().why) == (True, NOT_MOUNTED)
 
 
@@ -98,9 +98,9 @@ def test_replica_that_its_node_could_not_store_waits_only_if_responses_are_held(
 
 
 def test_replica_of_an_isolated_owner_stops_for_good(owner):
-    owner.gate.isolated.add("shop")
+    owner.guard.isolated.add("shop")
     assert owner.permit().is_over
-    owner.gate.isolated.clear()
+    owner.guard.isolated.clear()
     assert owner.permit().is_over
 
 
@@ -120,9 +120,9 @@ def test_writers_stop_only_if_the_owner_may_have_been_replaced(current, standby_
 
 
 def test_preview_over_its_budget_stops_what_runs_and_holds_back_the_rest(owner):
-    owner.gate.over_budget = {"shop": ()}
+    owner.guard.over_budget = {"shop": ()}
     assert (owner.permit().must_wait, owner.permit().is_over) == (True, False)
-    owner.gate.over_budget = {}
+    owner.guard.over_budget = {}
     assert owner.permit() == NO_PERMIT
-    owner.gate.over_budget = {"shop": tuple(owner.world.state.allocations)}
+    owner.guard.over_budget = {"shop": tuple(owner.world.state.allocations)}
     assert owner.permit().is_over
