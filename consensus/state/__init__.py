@@ -5,9 +5,10 @@ is stamped into the command by its proposer. A rejection is an ordinary `Outcome
 repeated `request_id` returns the first outcome, as long as that is among the last `REQUESTS_KEPT`. Stored messages are
 worded by each node's own release, so no transition may depend on their text.
 
-`commands` defines the commands and has the checklist for adding one. `records` and `cluster` define the data,
-`handlers` has one module per kind of command, `schema` covers compatibility between releases, and `snapshot` the
-encoding.
+A subject, such as `failover` or `backups`, has that name in each of four layers: `records` defines its data, `commands`
+its changes, `queries` what can be asked about it, and `handlers` what its commands do. `commands` also has the
+checklist for adding one. `cluster` joins the records into the state, `schema` covers compatibility between releases,
+and `snapshot` the encoding.
 
 Contents of the state:
 - Secrets are encrypted, their data keys are wrapped per node, and tokens are stored as SHA-256 hashes. The log and

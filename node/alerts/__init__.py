@@ -18,9 +18,9 @@ headline and a summary (`diagnosis`, `summaries`). Status reads them from `alert
 A failed node inhibits every alert that concerns only that node, since 40 alerts about its replicas would add nothing.
 An inhibiting alert lists the alerts that it replaces.
 
-Acknowledgements, manual resolutions and silences are desired state (`consensus.state.handlers.alerts.marks_and_rules`), which
-`acknowledgements.py` merges into the response. A manual resolution also affects evaluation: earlier events no longer
-count, and later ones start from zero.
+Acknowledgements, manual resolutions and silences are desired state (`consensus.state.handlers.alerts.marks_and_rules`),
+which `acknowledgements.py` merges into the response. A manual resolution also affects evaluation: earlier events no
+longer count, and later ones start from zero.
 
 A runtime is reported down only if the events show that it was once up: a node without Docker is not a fault.
 

@@ -1,6 +1,5 @@
-"""Types and helpers shared by all layers of a node. What knows about one feature belongs in that feature's package.
+"""Types and helpers shared by all layers of a node, by subject. What only one feature needs belongs in its package.
 
-`proposer.py` commits commands to Raft, and `state_freshness.py` reports how fresh a read is. `observed_state.py` holds
-live nodes and replica statuses, and `event_identity.py` defines event identity. `supervisor.py`, `wakeup.py` and
-`callback_hooks.py` coordinate tasks.
+Most features begin with `state`: its `proposer` commits commands to Raft, `freshness` reports how fresh a read is, and
+`observed_state` holds the live nodes and the statuses of replicas.
 """

@@ -1,6 +1,7 @@
 """Derive events from applied commands. No I/O.
 
-Every node records these events. The second text of each `Wording` is its identity; see `node.core.monitoring.event_identity`.
+Every node records these events. The second text of each `Wording` is its identity; see
+`node.core.monitoring.event_identity`.
 """
 
 from collections.abc import Iterator

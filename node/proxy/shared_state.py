@@ -507,7 +507,7 @@ class ProxyState:
     def tunnel_hold(
         self, client: BufferedSocket, hold: WriteHold | None, is_held_now: Callable[[], bool]
     ) -> TunnelHold:
-        """Return the gate of a tunnel that began under `hold`. `is_held_now` tells whether a new one would be held."""
+        """Return what holds a tunnel that began under `hold`. `is_held_now` tells whether a new one would be held."""
         if hold is None:
             return TunnelHold(is_outdated=lambda: bool(self._holding) and is_held_now())
         return TunnelHold(self.held_output(client, hold), self.upload_pacer(client, hold))

@@ -1,4 +1,4 @@
-"""File format of cluster backups (`archive`) and volume backups (`volumes`).
+"""File format of cluster backups (`archive`) and volume backups (`volumes`), and the address of a repository.
 
 **The file** is a gzipped tar, encrypted with age (https://age-encryption.org/v1) to one recipient, so `age -d -i
 KEYFILE FILE | tar tz` can read it without Orca. A cluster backup contains, in order:

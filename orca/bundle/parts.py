@@ -39,7 +39,7 @@ def required_parts(release: Release, platform: str) -> list[Part]:
     interpreter, extensions = lock.interpreter[platform], lock.extensions[platform]
     return [
         Part(
-            f"interpreter-{platform}-{fingerprint(interpreter, 'interpreter.py', '../host_certificates.py')}",
+            f"interpreter-{platform}-{fingerprint(interpreter, 'interpreter.py', '../host/host_certificates.py')}",
             f"downloading Python for {platform}",
             partial(add_interpreter, platform, interpreter),
         ),

@@ -13,7 +13,7 @@ import runpy
 import sys
 from typing import TYPE_CHECKING, Any
 
-from orca import host_certificates
+from orca.host import host_certificates
 
 if TYPE_CHECKING:
     import ssl

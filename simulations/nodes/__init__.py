@@ -14,8 +14,8 @@ A node is assembled from the same I/O-free components as in `node.agent.agent`, 
 - `node` joins these for one process incarnation. `process_lifetime` provides its timers, and `mesh` its connections.
 
 All decisions are made by modules shared with the real drivers (`node.workloads.reconciler_adapter`,
-`node.ingress.route_builder`, `node.core.state.observed_state`, `consensus.feed`, ...). This package only waits, transports
-messages and crashes.
+`node.ingress.route_builder`, `node.core.state.observed_state`, `consensus.feed`, ...). This package only waits,
+transports messages and crashes.
 
 `cluster` puts the nodes on one network, and `traffic` sends external requests. `operator` deploys good and bad images
 with every strategy, scales, restarts, stops, rolls back, drains, sets quotas, and runs singletons and preempting

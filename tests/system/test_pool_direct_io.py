@@ -13,7 +13,7 @@ from node.app_data.pool import subvolumes
 from node.app_data.pool.file_system import PoolLocation
 from node.app_data.pool.space import MIB
 from node.app_data.pool.volume_mounts import clone, snapshot_volume
-from orca import safe_paths
+from orca.host import safe_paths
 from tests.support.file_operations import describe, opened, toggle_flag
 from tests.support.mariadb import ENVIRONMENT, running_mariadb
 from tests.system.test_failover_pool import SMALL, directory, run, shipping_pair

@@ -1,4 +1,4 @@
-"""Choose the node for a group of services (`service_groups`), or for one with a home (`consensus.state.queries.services.host_ties`).
+"""Choose the node for a group of services (`service_groups`), or for one with a home (`queries.services.host_ties`).
 
 In order of precedence, a group runs where its data and devices are, at a member's home, where most of its members
 already run, or on a node that has room for all of them. While the node with the data is down, the members without any

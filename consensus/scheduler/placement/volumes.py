@@ -1,9 +1,9 @@
 """Place replicas where their data is.
 
 A replica on another node would start with an empty volume, which is worse than not starting. The state records where
-each slot wrote (`consensus.state.queries.volumes.locations`), even after its service is removed. If that data is lost, no node is
-feasible until the user restores it or accepts an empty volume. An additional replica gets its data according to
-`consensus.state.queries.volumes.sharing`.
+each slot wrote (`consensus.state.queries.volumes.locations`), even after its service is removed. If that data is lost,
+no node is feasible until the user restores it or accepts an empty volume. An additional replica gets its data according
+to `consensus.state.queries.volumes.sharing`.
 
 A replica that a move has stopped starts again even on a cordoned or draining node: otherwise a failed move would leave
 it down.

@@ -1,4 +1,4 @@
-"""Command handlers, one module per kind of command.
+"""Command handlers, by subject.
 
 A handler takes the state, the revision that the command would create, and the command. It validates before it modifies
 anything, so a `CommandRejected` leaves the state unchanged. Limits are constants here, not configuration, because they

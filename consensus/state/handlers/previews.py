@@ -1,9 +1,9 @@
 """End previews.
 
-A preview begins in a project that has neither services nor volumes, and `preview_specs` lets it mount only volumes of
-its own. So all of those are its to delete. It expires in two steps: its services are removed, and once their replicas
-have stopped, its volumes. Its record and its secrets go with the last of them, also if a user removes them first.
-A user who deletes a preview takes the first step early.
+A preview begins in a project that has neither services nor volumes, and `queries.previews.specs` lets it mount only
+volumes of its own. So all of those are its to delete. It expires in two steps: its services are removed, and once their
+replicas have stopped, its volumes. Its record and its secrets go with the last of them, also if a user removes them
+first. A user who deletes a preview takes the first step early.
 """
 
 from contextlib import suppress

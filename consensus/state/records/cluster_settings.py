@@ -12,8 +12,9 @@ class ClusterSettings(Record, frozen=True, kw_only=True):
     `gossip_key_removals` is the number of removed nodes as of the last gossip key rotation for a removal. `is_moving`
     means that a rebalancing round is in progress, and `moved_at_ms` is when one last started, advanced or ended.
     `backup_recipient` is the age public key that backups are encrypted to, if any. `upgraded_at_ms` (schema 3) is when
-    the schema was last raised. For `is_drill` (schema 4), see `consensus.state.handlers.drill`. `sso` (schema 5) is None while
-    single sign-on is off. `dashboard_domain` (schema 6) is the name under which every ingress serves the API, if any.
+    the schema was last raised. For `is_drill` (schema 4), see `consensus.state.handlers.drill`. `sso` (schema 5) is
+    None while single sign-on is off. `dashboard_domain` (schema 6) is the name under which every ingress serves the
+    API, if any.
     """
 
     name: str = ""

@@ -1,5 +1,7 @@
 """Records of nodes: their certificates, addresses, drains and removal."""
 
+import msgspec
+
 from consensus.state.records.base import Record
 from orca.model.access.roles_and_ca_states import NodeRole
 from orca.model.ids import (
@@ -58,7 +60,7 @@ class NodeRecord(Record, frozen=True, kw_only=True):
     key: str = ""
     wrap_key: bytes = b""
     certificates: tuple[CertificateRecord, ...] = ()
-    labels: dict[str, str] = {}
+    labels: dict[str, str] = msgspec.field(default_factory=dict)
     availability: NodeAvailability = NodeAvailability.ACTIVE
     drain: DrainRecord | None = None
     schema: int = 1

@@ -2,6 +2,8 @@
 
 import enum
 
+import msgspec
+
 from consensus.state.records.base import Record
 from orca.model.ids import (
     AllocationId,
@@ -64,11 +66,12 @@ class RevisionKind(enum.Enum):
 
 
 class RevisionRecord(Record, frozen=True, kw_only=True):
-    """One accepted version of a service's spec. For `secrets` (schema 3), see `secret_pins`.
+    """One accepted version of a service's spec. For `secrets` (schema 3), see `queries.secrets.pins`.
 
     `cause` is text for users. Code asks `is_deploy` or `is_rollback`, which read `kind` (schema 5).
     `rotated_secrets` (schema 5) are the versions that it ran with until a rotation replaced them in `secrets`. Only a
-    restore brings them back, because earlier data may need them. For `variables` (schema 7), see `handlers.deploys.variables`.
+    restore brings them back, because earlier data may need them. For `variables` (schema 7), see
+    `handlers.deploys.variables`.
     """
 
     revision: SpecRevision
@@ -78,9 +81,9 @@ class RevisionRecord(Record, frozen=True, kw_only=True):
     cause: str
     actor: str = ""
     note: str = ""
-    secrets: dict[str, SecretPin] = {}
+    secrets: dict[str, SecretPin] = msgspec.field(default_factory=dict)
     release: ReleaseStamp | None = None
-    rotated_secrets: dict[str, SecretPin] = {}
+    rotated_secrets: dict[str, SecretPin] = msgspec.field(default_factory=dict)
     kind: RevisionKind | None = None
     variables: SecretPin | None = None
 

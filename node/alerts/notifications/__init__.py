@@ -11,8 +11,8 @@ sent. An alert that disappears without resolving (its node was removed, for exam
 reported it stays down.
 
 **Delivery** is at least once. A notification is claimed in the Raft log, sent, then settled in the log
-(`consensus.state.handlers.alerts.notifications`). No two nodes send at the same time, and a new leader repeats nothing that
-was settled. The sender settles even if it has lost leadership. A duplicate occurs only if the sender dies before
+(`consensus.state.handlers.alerts.notifications`). No two nodes send at the same time, and a new leader repeats nothing
+that was settled. The sender settles even if it has lost leadership. A duplicate occurs only if the sender dies before
 settling (the next leader resends after a minute) or the receiver's response is lost. Webhook receivers (`json`, `xml`
 and `form` addresses) can deduplicate by the `X-Orca-Notice` header.
 

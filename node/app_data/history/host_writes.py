@@ -1,7 +1,8 @@
 """Keep through the undo of an update the files that the host has written into a bind, as a scanner or SFTP does.
 
-Such a writer passes no gate. Its files are told from those of the failed release by the mount that they came through:
-while the checkpoint is taken, the project runs no container, so every mount of the bind at that moment is the host's.
+Nothing makes such a writer wait. Its files are told from those of the failed release by the mount that they came
+through: while the checkpoint is taken, the project runs no container, so every mount of the bind at that moment is the
+host's.
 
 Only this process knows of the files. After a restart or a takeover, they are set aside with the release's data.
 """

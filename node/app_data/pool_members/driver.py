@@ -52,7 +52,7 @@ HUNG: Final = "its disk does not respond"
 
 
 class PoolDriver:
-    """Runs the pool and its members. `report` publishes their state, and `guard_changed` follows a change to `guard`."""
+    """Runs the pool and its members. `report` publishes their state. `guard_changed` follows a change to `guard`."""
 
     def __init__(
         self,

@@ -1,4 +1,4 @@
-"""Find and write the data of a project's restore. `consensus.state.handlers.restores.phases` has the phases and their rules.
+"""Find and write the data of a project's restore. `consensus.state.handlers.restores` has the phases and their rules.
 
 A *source* is the data that one volume returns to. `sources` finds the latest from before the requested time, among the
 pool's snapshots or in the backup repository (`repository_sources`). `node.services.restores` makes a plan of the

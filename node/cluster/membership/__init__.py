@@ -9,8 +9,8 @@ of the `tags`.
 Membership changes and user events become node events (`member_events`). Facts from nodes of this cluster update the
 observed state (`peer_facts`). Facts from other clusters are ignored: sharing a gossip pool does not imply trust.
 
-Each node publishes the fact `node` (`orca.model.nodes.facts.NodeFacts`) and one `status/<allocation>` per replica that it
-runs. Status facts expire 30 seconds after the node disappears. The leader also publishes `blocked`, the reasons that
+Each node publishes the fact `node` (`orca.model.nodes.facts.NodeFacts`) and one `status/<allocation>` per replica that
+it runs. Status facts expire 30 seconds after the node disappears. The leader also publishes `blocked`, the reasons that
 services wait, so that every node reports the same status.
 """
 

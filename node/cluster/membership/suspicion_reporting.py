@@ -18,7 +18,7 @@ RETURN_S: Final = 15.0
 
 
 class SuspicionFilter:
-    """Inspects the member list every few seconds. Several nodes record its events; see `node.core.monitoring.event_identity`."""
+    """Inspects the member list every few seconds. Several nodes record its events; see `event_identity`."""
 
     def __init__(self) -> None:
         self._reported: set[str] = set()

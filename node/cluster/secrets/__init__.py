@@ -10,10 +10,10 @@ swapped (`Vault`). The data key is wrapped for each member. A worker has no key:
 the mesh and gets only those that its replicas or the ingress need (`SecretSharing`). Secrets set on a worker are
 forwarded to a member for encryption.
 
-**A replica gets the versions that its revision pins** (`consensus.state.queries.secrets.pins`), at every start. Changing a
-secret creates a new revision of every service that uses it, which rolls out according to its deploy section. Ingress
-certificates are independent of replicas and apply immediately on every node. A replica whose secrets are unavailable
-does not start: it reports the reason and retries.
+**A replica gets the versions that its revision pins** (`consensus.state.queries.secrets.pins`), at every start.
+Changing a secret creates a new revision of every service that uses it, which rolls out according to its deploy section.
+Ingress certificates are independent of replicas and apply immediately on every node. A replica whose secrets are
+unavailable does not start: it reports the reason and retries.
 
 **Credentials within specs**, such as a password in `env`, have no name or version. They are encrypted where they stand
 (`spec_credentials`, `spec_encryption`), with a key that workers also get (`credential_keys`).

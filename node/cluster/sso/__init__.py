@@ -10,6 +10,7 @@ unfinished sign-in, and another node can finish it. A stolen code is useless wit
 planted in a victim's browser does not match the victim's secret. There are no cookies.
 
 `operations` runs these steps and changes the settings. `provider` speaks the protocol, `identity` reads the claims, and
-`validation` checks what an admin enters. `consensus.state.queries.access.sso_access` maps groups and addresses to rights.
-`consensus.state.queries.access.sso_users` says who is the same person and what they own, and `views` reports that.
+`validation` checks what an admin enters. `consensus.state.queries.access.sso_access` maps groups and addresses to
+rights. `consensus.state.queries.access.sso_users` says who is the same person and what they own, and `views` reports
+that.
 """

@@ -1,4 +1,4 @@
-"""The clock of a running node, which does not jump with its host's. `clock_jumps` has the rules.
+"""The clock of a running node, which does not jump with its host's. `jumps` has the rules.
 
 The functions at the end accept any `Clock`. One that is not a `NodeClock` is never in doubt.
 """

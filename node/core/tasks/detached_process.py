@@ -17,7 +17,7 @@ def start_detached(
     The job is no child of the daemon, and gets none of the secrets in its environment. The caller must notice by
     itself if the job is missing.
     """
-    search_path = filter(None, (str(Path(__file__).parents[2]), os.environ.get("PYTHONPATH")))
+    search_path = filter(None, (str(Path(__file__).parents[3]), os.environ.get("PYTHONPATH")))
     environment = {name: os.environ[name] for name in _VARIABLES if name in os.environ}
     with log.open("ab") as errors:
         subprocess.run(  # noqa: S603 - our own program

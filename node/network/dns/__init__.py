@@ -6,8 +6,8 @@ servers decide what a name outside that zone means.
 
 `server` responds from a `snapshot` alone, which the daemon (`lifecycle`) derives from the live state
 and also saves in the data directory. A shell process shares the daemon's `sockets` and waits for its heartbeats to
-end. It then starts the fallback server (`standby`), which runs the same server on the saved snapshot until the daemon resumes or the next
-one asks for the sockets. They never close, so a query that arrives in between is delayed, not lost.
+end. It then starts the fallback server (`standby`), which runs the same server on the saved snapshot until the daemon
+resumes or the next one asks for the sockets. They never close, so a query that arrives in between is delayed, not lost.
 
 The sockets are not on port 53, which the ingress or another program may need on all addresses; see `port_redirect`.
 """

@@ -74,6 +74,7 @@ class FallbackLauncher:
                 self._lifeline.send(line, socket.MSG_DONTWAIT)
 
     def _start(self, descriptors: list[int]) -> socket.socket:
+        # The module and its log keep the name "standby": the previous release starts the one, and documents the other.
         fallback = [sys.executable, "-m", "node.network.dns.standby", str(self._path), *map(str, descriptors)]
         ours, theirs = socket.socketpair()
         theirs.setsockopt(socket.SOL_SOCKET, socket.SO_RCVTIMEO, struct.pack("ll", SILENCE_S, 0))

@@ -1,6 +1,7 @@
 """Everything that resolving a name depends on. No I/O.
 
-This is a storage format: the fallback server and the next daemon may be of a newer release, so new fields need defaults.
+This is a storage format: the fallback server and the next daemon may be of a newer release, so new fields need
+defaults.
 """
 
 import msgspec

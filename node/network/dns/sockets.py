@@ -69,7 +69,10 @@ class DnsSockets(NamedTuple):
 
 
 async def acquire_sockets(address: str) -> DnsSockets:
-    """Take the sockets for `address` from a fallback server, or open them. Raises RuntimeUnavailableError or OSError."""
+    """Take the sockets for `address` from a fallback server, or open them.
+
+    Raises RuntimeUnavailableError or OSError.
+    """
     # Like the ports, an abstract name belongs to the network namespace and ends with its last holder.
     control = f"\0orca-dns-{address}"
     for _ in range(ATTEMPTS_MAX):  # a fallback server may be exiting

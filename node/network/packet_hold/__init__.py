@@ -12,8 +12,9 @@ The host of the replica that sends a packet decides, so the caller needs no help
 Only these packets pass at once:
 
 - Those to the project's own services and replicas, on any node, and the replies to them.
-- Those of Orca's own TCP connections (`node.core.network.replica_connection`). Probes reach no client. The proxy, the gate and
-  the relay hold their connections as streams, which is faster: TCP takes a packet's wait for distance, and slows down.
+- Those of Orca's own TCP connections (`node.core.network.replica_connection`). Probes reach no client. The proxy, the
+  gate and the relay hold their connections as streams, which is faster: TCP takes a packet's wait for distance, and
+  slows down.
 - Queries to port 53, IPv6's discovery of neighbours, and TCP acknowledgements without data.
 - Those that the user has exempted.
 

@@ -53,9 +53,9 @@ def with_routine_tables(
 def with_passing_rows(
     databases: Mapping[str, DatabaseFinding], readings: Sequence[Mapping[str, DatabaseFinding]]
 ) -> dict[str, DatabaseFinding]:
-    """Return the `databases` at the gate. A table that was empty in one of the last `readings` there is a routine.
+    """Return the `databases` at the shutting. A table that was empty in one of the last `readings` is a routine.
 
-    Connections that were open before the gate shut still make requests. Some apps have a row for each that is in
+    Connections that were open before the project was shut still make requests. Some apps have a row for each that is in
     progress, as Synapse does, which is gone after any restart.
     """
     marked = {}

@@ -37,7 +37,7 @@ _HOST_AND_PORT: Final = re.compile(r"^([\w.-]+)(?::\d+)?$")
 def lasting_obstacles(
     state: ClusterState, nodes: Mapping[NodeId, NodeFacts], project: ProjectName, specs: Sequence[ServiceSpec] = ()
 ) -> list[str]:
-    """Return why Orca cannot gate or copy `project` completely, now or once it consists of `specs`."""
+    """Return why Orca cannot shut or copy `project` completely, now or once it consists of `specs`."""
     present = [record.spec for record in services_of(state, project)]
     if project in state.project_copies:
         return [f"{project} is a preview itself"]

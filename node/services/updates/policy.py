@@ -100,7 +100,7 @@ def may_retry(step: Step, error: OrcaError, failing_s: float) -> bool:
     """Return whether to repeat a step that has raised `error` and has been failing for `failing_s`."""
     if isinstance(error, InvalidRequestError | QuotaExceededError):
         return False
-    # While the gate shuts, the earlier release still runs, so its clients need not wait for a retry.
+    # While the project is being shut, the earlier release still runs, so its clients need not wait for a retry.
     return step.action is not Action.CONFIRM_SHUT and failing_s <= ERRORS_S_MAX
 
 
@@ -262,7 +262,7 @@ def wanted_replicas(situation: SchedulingContext, service: ServiceId) -> list[Al
     """Return the replicas of `service` that are meant to run, without the lost ones if it has others.
 
     A lost replica stays in the state until its node returns, even once it is replaced. Waiting for it would keep the
-    gate shut in front of a service that works. But a service that has no other replica must not pass for healthy.
+    project shut although its service works. But a service that has no other replica must not pass for healthy.
     """
     wanted = [replica for replica in situation.allocations[service] if replica.desired is DesiredStatus.RUNNING]
     record = situation.state.services.get(service)

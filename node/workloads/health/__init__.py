@@ -1,6 +1,6 @@
 """Health probes of running instances.
 
-`machine` is the I/O-free state machine for one run of one instance. The *startup* probe runs first and gates the other
+`machine` is the I/O-free state machine for one run of one instance. The *startup* probe runs first and delays the other
 two. *Readiness* decides whether the instance gets traffic, *liveness* whether it must be restarted. Without a readiness
 probe, an instance is ready as soon as startup has passed, or immediately.
 
@@ -11,7 +11,7 @@ readiness, or after the deploy deadline if the instance is still not ready: an a
 boots.
 
 `probe_selection` turns a Docker health check, from the spec or the image, into a readiness probe with a start period.
-It also adds the gate that keeps traffic from a container until its routed ports accept connections.
+It also adds the wait that keeps traffic from a container until its routed ports accept connections.
 `probe_runner` runs the HTTP, TCP and exec checks and never raises: every failure becomes a result with a message.
 `HealthDriver` runs one task per watched allocation. `probation` confirms that a new replica survived its first second.
 """

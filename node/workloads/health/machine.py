@@ -181,8 +181,8 @@ class HealthMonitor:
     result must be passed to `on_result`.
 
     Liveness waits for the first readiness, but at most `boot_s`. A `start_period`, even of zero length, makes readiness
-    a Docker health check: the instance is starting until the first verdict, and then healthy or unhealthy. A `port_wait` is
-    probed last, once the other probes would make the instance ready.
+    a Docker health check: the instance is starting until the first verdict, and then healthy or unhealthy. A
+    `port_wait` is probed last, once the other probes would make the instance ready.
     """
 
     def __init__(

@@ -9,7 +9,7 @@ from urllib.parse import SplitResult, quote, unquote, urljoin, urlsplit, urlunsp
 
 import trio
 
-from node.core import egress_connector
+from node.core.network import egress_connector
 from node.core.network.egress import ALLOW_HINT
 from node.core.network.egress_connector import DeniedError, Guard
 from orca.client.responses import reason_of

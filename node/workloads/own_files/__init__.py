@@ -1,7 +1,7 @@
 """Keep the files that a container writes outside its volumes, wherever Compose would have kept the container.
 
-**The rule: a container's own files reach its successor, or are set aside.** `consensus.state.queries.services.succession` says which
-replica succeeds which.
+**The rule: a container's own files reach its successor, or are set aside.**
+`consensus.state.queries.services.succession` says which replica succeeds which.
 
 1. Before a container is removed, its writable layer becomes a *parcel* in the node's data directory (`parcels`).
 2. Before a container first starts, its node asks for the newest parcel, and makes that its layer (`inheritance`).

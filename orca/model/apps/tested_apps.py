@@ -31,6 +31,6 @@ def known_app(spec: ServiceSpec) -> KnownApp | None:
 
 @cache
 def _apps_by_image() -> dict[str, KnownApp]:
-    table = files("orca.model").joinpath("tested_apps.json").read_bytes()
+    table = files("orca.model.apps").joinpath("tested_apps.json").read_bytes()
     apps = msgspec.json.decode(table, type=list[KnownApp])
     return {image: app for app in apps for image in app.images}

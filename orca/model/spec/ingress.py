@@ -67,8 +67,8 @@ class IngressSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
     `proxy_protocol` is the PROXY protocol version (1 or 2; 0 is off) sent on forwarded connections.
 
     With `failover`, all output waits for a standby, except the replies on the `unheld_ports` of the host, and the calls
-    to `unheld_calls` (`orca.model.failover.unheld_calls`). A service that is a `tunnel` brings clients in by dialing out, so its
-    project's updates are not rehearsed.
+    to `unheld_calls` (`orca.model.failover.unheld_calls`). A service that is a `tunnel` brings clients in by dialing
+    out, so its project's updates are not rehearsed.
 
     `pages` are custom HTML pages, by status code or `maintenance`. `balance` is the load balancing policy. A newly
     ready replica ramps up to its full share over `slow_start_s`. During a canary or blue-green rollout, requests with

@@ -287,8 +287,8 @@ class MountSpec(_Value, frozen=True):
 
     `source` is the volume name or absolute host path, and is empty for `tmpfs`. A `shared` source has the same files on
     every node (NFS). `is_data` is false for files that need no protection, such as a cache. A bind with `content` is
-    shipped with the revision (`orca.model.spec.config_bundle`); its `source` is then only a label. A missing bind directory
-    is created unless it `must_exist`.
+    shipped with the revision (`orca.model.spec.config_bundle`); its `source` is then only a label. A missing bind
+    directory is created unless it `must_exist`.
     """
 
     target: str
@@ -353,8 +353,8 @@ class Preference(_Value, frozen=True):
 class PlacementSpec(_Value, frozen=True):
     """Placement constraints and preferences.
 
-    A node must match all `labels` and `constraints` (`orca.model.nodes.placement_constraint`) and, if set, the name or ID
-    `node`. It must run a replica of every service in `beside` and none in `apart_from`, both in the same project.
+    A node must match all `labels` and `constraints` (`orca.model.nodes.placement_constraint`) and, if set, the name or
+    ID `node`. It must run a replica of every service in `beside` and none in `apart_from`, both in the same project.
     `copies_per_node_max` (`replicas_per_node_max` in files) limits the replicas per node.
 
     Replicas are spread evenly over the values of the label `spread`. Ties are broken by `prefer`, then `strategy`.

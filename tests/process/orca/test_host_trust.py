@@ -162,7 +162,7 @@ def test_hosts_list_counts_although_pythons_openssl_has_its_own(connect, is_trus
     program = f"""
 import os, ssl
 from urllib.request import urlopen
-from orca import host_certificates, host_trust
+from orca.host import host_certificates, host_trust
 host_certificates.BUNDLES = (os.environ.pop("SSL_CERT_FILE"),)
 host_certificates.DIRECTORY = os.environ.pop("SSL_CERT_DIR")
 url = "https://{server.place}/"

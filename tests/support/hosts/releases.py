@@ -31,7 +31,7 @@ def working_tree():
 
 def _add_missing_calls(release):
     """The first releases ran only on a distribution's Python, and call functions that a portable build lacks."""
-    if not (release / "node/core/host/system_calls.py").exists():
+    if not any(release.glob("node/core/**/system_calls.py")):
         with (release / "orca/__init__.py").open("a") as package:
             package.write(Path(__file__).with_name("missing_calls.py").read_text())
 

@@ -9,7 +9,7 @@ from tests.support.paths import ROOT
 from tests.system.apps.app import load_apps
 from tests.system.apps.results import read_result
 
-TABLE = ROOT / "orca" / "model" / "tested_apps.json"
+TABLE = ROOT / "orca" / "model" / "apps" / "tested_apps.json"
 PAGE = ROOT / "orca" / "docs" / "apps.md"
 TEMPLATE = Path(__file__).with_name("page.template")
 PUBLISHED_KEYS = (

@@ -9,8 +9,8 @@ rollbacks do not.
 service. When the awaited rollout succeeds, the waiting one proceeds. When it fails, a waiting service fails with its
 old revision untouched, and a post-deploy job is skipped. All of this happens in `apply`.
 
-The followers of a service wait for its pre-deploy job too (`handlers.deploys.releases`), and proceed with it. The scheduler
-fails their rollouts once the service has stopped waiting for any other reason.
+The followers of a service wait for its pre-deploy job too (`handlers.deploys.releases`), and proceed with it. The
+scheduler fails their rollouts once the service has stopped waiting for any other reason.
 
 A running job is interrupted only by a user (`orca stop web-before`, or a rollback), because it may leave partial work
 behind. For the same reason no other revision can be deployed while the pre-deploy job runs. One that has no replica

@@ -62,7 +62,7 @@ def check_not_updating(state: ClusterState, command: Command) -> None:
 
 
 def _check_no_new_callers(state: ClusterState, specs: Sequence[ServiceSpec]) -> None:
-    """Calls on a shared network pass no gate, so their writes could be undone."""
+    """Calls on a shared network do not wait for an update, so their writes could be undone."""
     for update in running_updates(state):
         if update.is_shut:
             revisions = [*update.pending_revisions, *(record.current for record in services_of(state, update.project))]

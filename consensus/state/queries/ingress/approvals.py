@@ -1,8 +1,9 @@
 """Record the destinations that a deployer without project limits has chosen for a project.
 
-Nodes connect to an approved destination whatever its address; all others are subject to `node.core.network.egress_policy`. An
-approval belongs to the project and is no part of a revision. It therefore replaces no replica, covers rollbacks, runs
-and later deploys by a limited token, and ends when no retained revision names the destination.
+Nodes connect to an approved destination whatever its address; all others are subject to
+`node.core.network.egress_policy`. An approval belongs to the project and is no part of a revision. It therefore
+replaces no replica, covers rollbacks, runs and later deploys by a limited token, and ends when no retained revision
+names the destination.
 
 Schema 3 stores approvals in `ServiceRecord.approved`. Until then they are derived from the actors of the revisions.
 """

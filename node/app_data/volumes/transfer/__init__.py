@@ -14,8 +14,8 @@ copies the rest, renames it into place, and only then proposes itself as the own
 move; the log decides. The source keeps its data until a replica is healthy on the target.
 
 **Standby** (`file_standby_jobs`). The last pass runs while the writers are paused (`writer_pause`). Refreshes alternate
-between two copies, so an interrupted one leaves the other intact; `file_standby_copies` checks that they are still there. A
-promotion is a move without the source.
+between two copies, so an interrupted one leaves the other intact; `file_standby_copies` checks that they are still
+there. A promotion is a move without the source.
 
 **Fencing** (`ownership_fence`). A node that has just started may be replaying a state in which it still owns a volume.
 It starts no replica on such a volume before it has caught up, and then removes the replica and sets the data aside

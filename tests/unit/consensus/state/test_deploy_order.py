@@ -3,7 +3,7 @@
 import pytest
 
 from consensus.state.commands.deploy_order import BeginDeploy
-from consensus.state.handlers import deploy_order
+from consensus.state.handlers.deploys import order as deploy_order
 from consensus.state.queries.ingress.traffic_claims import REMEDIATION_ACTOR
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
 from tests.support.consensus.desired_state import make_spec

@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from consensus.state.commands import CreateApiToken, CreateWebhook, PutDataKey, RevokeApiToken
 from consensus.state.commands.sso import PutSso, PutSsoRule, RemoveSso, RemoveSsoRule, RevokeSsoUser, SignIn
-from consensus.state.handlers import sso, tokens
+from consensus.state.handlers.access import sso, tokens
 from consensus.state.queries.access.sso_access import access_for
 from consensus.state.queries.ingress.approvals import is_unlimited
 from consensus.state.snapshot import decode_snapshot, encode_snapshot

@@ -7,7 +7,7 @@ import trio
 
 from node.agent import host_address
 from node.agent.host_address import HeldAddress, HostAddress, current_address
-from node.core import listen_addresses
+from node.core.network import listen_addresses
 from node.ingress.interface_addresses import InterfaceAddress
 from node.store.data_directory import DataDirectory
 from node.store.lmdb_environment import Environment

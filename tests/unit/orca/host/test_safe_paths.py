@@ -6,9 +6,9 @@ import tarfile
 
 import pytest
 
-from orca import safe_paths
 from orca.cli.services.service_files import FileOptions, load_files
 from orca.errors import InvalidRequestError
+from orca.host import safe_paths
 from orca.host.safe_paths import Directory, UntrustedLinkError
 
 

@@ -5,7 +5,7 @@ from functools import cache
 
 import pytest
 
-from consensus.state.handlers import updates as update_handlers
+from consensus.state.handlers.updates import phases as update_handlers
 from node.app_data.history import snapshot_restore
 from node.app_data.history.keeper import HistoryKeeper
 from node.app_data.pool_members.member import Member

@@ -10,8 +10,8 @@ from node.services.git import remote_checkout
 from node.services.git.git_runner import Git
 from node.services.git.remote_access import RemoteAccess
 from node.services.git.remote_checkout import RemoteCheckout
-from orca import git_checkout
 from orca.errors import ForbiddenError, InvalidRequestError, NotAvailableError, NotDeliveredError, PayloadTooLargeError
+from orca.git import git_checkout
 from tests.process.daemon.git_host import git_host
 from tests.process.daemon.repository import Repository
 

@@ -45,7 +45,7 @@ def test_update_of_a_compose_backend_waits_a_while_for_an_exposed_port():
 
 
 def port_waits(**fields):
-    """Return the port_wait of a replica that starts during an update, and of one that starts after it."""
+    """Return the wait of a replica that starts during an update, and of one that starts after it."""
     cluster, spec = ThreeNodes.running(make_spec()), make_spec(image="web:2", ports=PORTS, **fields)
     cluster.put(spec)
     in_update = with_port_wait(probes_of(spec), spec, cluster.record()).port_wait
