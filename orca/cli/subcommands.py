@@ -59,9 +59,9 @@ _ROWS_BY_GROUP = {
     ),
     "Data": (
         ("volume", "data.volumes", "List, move and remove volumes."),
-        ("backup", "data.backups", "Create, verify and restore encrypted backups."),
-        ("restore", "data.restore", "Return a project or a volume to an earlier time."),
-        ("switchover", "data.switchover", "Move a project or a replicated database to a standby."),
+        ("backup", "data.backups.commands", "Create, verify and restore encrypted backups."),
+        ("restore", "data.restores.commands", "Return a project or a volume to an earlier time."),
+        ("switchover", "data.failover", "Move a project or a replicated database to a standby."),
     ),
     "Nodes": (
         ("nodes", "cluster.nodes_and_gossip", "List nodes, add servers, or remove a node permanently."),

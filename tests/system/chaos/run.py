@@ -95,7 +95,8 @@ def has_failover(commit):
 
 def has_checked_restores(commit):
     """Return whether a restore brings back removed services in `commit`, or else in the working tree."""
-    return _has_package(commit, "consensus/state/queries/restores/former_services.py")
+    paths = ("consensus/state/queries/restores", "consensus/state/former_services.py")  # the latter up to 0.6.0
+    return any(_has_package(commit, path) for path in paths)
 
 
 def has_updates(commit):
