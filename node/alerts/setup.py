@@ -8,11 +8,12 @@ from node.alerts.alert_snapshot import AlertSnapshot
 from node.alerts.auto_remediation import AutoRemediator
 from node.alerts.background_evaluation import evaluate_after_failures
 from node.alerts.diagnosis.cluster_reader import ClusterReader
-from node.alerts.diagnosis.collector import INTERNAL_VIEWER, Collector
+from node.alerts.diagnosis.collector import Collector
 from node.alerts.diagnosis.config_files import ConfigFiles
 from node.alerts.diagnosis.driver import Diagnoser
 from node.alerts.diagnosis.history import FILE_NAME, DiagnosisHistory
 from node.alerts.diagnosis.impact.traffic_reader import TrafficReader
+from node.alerts.diagnosis.replica_logs import INTERNAL_VIEWER
 from node.alerts.endpoints.alerts import AlertEndpoints
 from node.alerts.endpoints.causes import CauseEndpoints
 from node.alerts.endpoints.channels import ChannelEndpoints

@@ -23,6 +23,7 @@ from node.alerts.diagnosis.changed_fields import (
 from node.alerts.diagnosis.evidence import RECENT_MS, changed_ms, recent_secrets
 from node.alerts.diagnosis.host_causes import FOLLOW_MS
 from node.alerts.diagnosis.log_analysis import SUSPECT_WEIGHT
+from node.alerts.diagnosis.log_window import SKEW_MS, settled_at_ms
 from node.alerts.diagnosis.observations import AFTERMATH_MS, REQUEST_RULES, SLOW_RULES, Observation
 from node.alerts.diagnosis.result import CONNECTION_ERRORS, Diagnosis, Project
 from node.alerts.diagnosis.timeline import TAKEOVERS
@@ -40,7 +41,6 @@ from orca.model.services.views import RolloutState
 from orca.model.volumes.storage import volumes_of, written_volumes
 
 CHANGES_MAX: Final = 20
-SKEW_MS: Final = 2_000
 _OF_DATA: Final = frozenset({CauseKind.CORRUPT_DATA, CauseKind.DISK_FULL, CauseKind.LOCKED})
 _OF_ACCESS: Final = frozenset({CauseKind.AUTHENTICATION, CauseKind.CERTIFICATE, CauseKind.PERMISSION_DENIED})
 _CREATED: Final = FieldChange(key="source.image", before="", after="")
@@ -229,7 +229,7 @@ class _ChangeCheck:
         if rollout.state is not RolloutState.COMPLETED:
             return True
 
-        settled_ms = (rollout.ended_at_ms or 0) + SKEW_MS
+        settled_ms = settled_at_ms(rollout)
         times = self._project.request_times.get(seen.view.id)
         if seen.rule in REQUEST_RULES and times is not None and not times.has_succeeded_since(settled_ms):
             return True

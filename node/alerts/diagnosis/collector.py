@@ -1,7 +1,7 @@
 """Gather the observations of services and their dependencies, and cache those that need other nodes."""
 
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
@@ -16,14 +16,11 @@ from node.alerts.diagnosis.host_causes import stranding_fault
 from node.alerts.diagnosis.host_faults import HostFault
 from node.alerts.diagnosis.host_incidents import Stranded
 from node.alerts.diagnosis.log_analysis import (
-    ERROR_WEIGHT,
-    LINES_MAX,
     SUSPECT_WEIGHT,
     Line,
-    informative_lines,
     is_same_message,
 )
-from node.alerts.diagnosis.log_window import SLOW_MS, SURGE_MS, onset_ms, window_start_ms
+from node.alerts.diagnosis.log_window import SLOW_MS, onset_ms
 from node.alerts.diagnosis.observations import (
     STARVED_RULES,
     TRAFFIC_RULES,
@@ -31,20 +28,19 @@ from node.alerts.diagnosis.observations import (
     failing_revision,
     open_failures,
 )
+from node.alerts.diagnosis.replica_logs import BEFORE_MS, INTERNAL_VIEWER, Log, best_lines, read_log
 from node.alerts.diagnosis.replication_causes import may_wait_for_replication
 from node.alerts.scheduled_runs import is_about_run
 from node.alerts.service_interfaces import ServiceReads
-from node.api.caller import Caller
-from node.api.query_param_types import LogsQuery, StatsQuery
+from node.api.query_param_types import StatsQuery
 from node.core.secrets.redaction import quotable
 from node.workloads.cluster_logs_exec import ClusterReplicas
 from orca.errors import NotFoundError, OrcaError
-from orca.model.access.roles_and_ca_states import ApiRole
 from orca.model.alerts.views import AlertRule, AlertView
 from orca.model.events import NodeEvent
 from orca.model.failover.views import FailoverView
 from orca.model.ids import AllocationId, ProjectName, ServiceId
-from orca.model.monitoring.views import LogRecord, StatsView
+from orca.model.monitoring.views import StatsView
 from orca.model.references.mentions import dependencies_of, hosts_in
 from orca.model.services.views import RolloutState, ServiceView
 from orca.model.spec.service import ServiceSpec
@@ -59,12 +55,9 @@ READS_MAX: Final = 24
 """Services read per `observe`, those without recent data first, so that an outage of hundreds causes no burst."""
 DEPTH_MAX: Final = 4
 REPLICAS_MAX: Final = 3
-BEFORE_MS: Final = 180_000
-"""Events and output older than this before the alert are not read."""
 AFTER_MS: Final = 30_000
 AFTER_RUN_MS: Final = 2_000
 """Allows for the clock of a dependency's node."""
-INTERNAL_VIEWER: Final = Caller(actor="alerts", origin="local", role=ApiRole.VIEWER)
 ReadFiles = Callable[[ServiceSpec], Awaitable[Sequence[str]]]
 """Returns the text of a service's configuration files."""
 
@@ -85,14 +78,6 @@ class _Remote(msgspec.Struct, frozen=True, kw_only=True):
     def expires_at(self) -> float:
         wait_s = RETRY_S * self.failed_reads**2 if self.failed_reads else CACHE_S
         return self.at + min(wait_s, CACHE_S)
-
-
-@dataclass
-class _Log:
-    """The lines of one replica. `problem` says why more may exist, until the read has ended."""
-
-    lines: list[LogRecord] = field(default_factory=list)
-    problem: str = f"there was no response within {READ_S:g}s"
 
 
 @dataclass
@@ -268,7 +253,7 @@ class Collector:
 
     async def _read(self, seen: Observation, key: object, before: _Remote | None, round_: _Round) -> _Remote:
         """Read logs, stats and files. Whatever cannot be read in time keeps its earlier value."""
-        logs: dict[AllocationId, _Log] = {}
+        logs: dict[AllocationId, Log] = {}
         stats: list[StatsView] = []
         files: list[str] = []
         replicas = _replicas_to_read(seen)
@@ -280,11 +265,12 @@ class Collector:
         with trio.move_on_at(round_.deadline):
             async with trio.open_nursery() as nursery:
                 for replica in replicas:
-                    nursery.start_soon(self._read_log, seen, replica, until_ms, logs.setdefault(replica, _Log()))
+                    logs[replica] = Log(problem=f"there was no response within {READ_S:g}s")
+                    nursery.start_soon(read_log, self._replicas, seen, replica, until_ms, logs[replica])
                     nursery.start_soon(self._read_stats, seen, replica, stats)
                 nursery.start_soon(read_files)
         # In a thread: each line is searched for several hundred phrases.
-        lines, logged_ms = await trio.to_thread.run_sync(_best_lines, seen, {it: logs[it].lines for it in logs})
+        lines, logged_ms = await trio.to_thread.run_sync(best_lines, seen, {it: logs[it].lines for it in logs})
         before = before or _Remote(key=key, at=0.0)
         problem = "" if seen.rule is not None and before.lines else _log_problem(seen, logs.values())
         return _Remote(
@@ -297,38 +283,6 @@ class Collector:
             stats=tuple(stats) or before.stats,
             file_hosts=await trio.to_thread.run_sync(hosts_in, files) if files else before.file_hosts,
         )
-
-    async def _read_log(self, seen: Observation, replica: AllocationId, until_ms: int, log: _Log) -> None:
-        since_ms = None if seen.failures else max(0, seen.since_ms - BEFORE_MS)
-        query = LogsQuery(service=seen.view.id, allocation=replica, tail=LINES_MAX, since_ms=since_ms, redacted=True)
-
-        async def read(**changes: object) -> str:
-            """Add the lines, and return why some are missing."""
-            problem = ""
-            try:
-                async with self._replicas.logs(INTERNAL_VIEWER, msgspec.structs.replace(query, **changes)) as records:
-                    async for one in records:
-                        if one.stream == "orca":
-                            problem = one.text.partition(": ")[2] or one.text
-                        elif one.at_ms <= until_ms:
-                            log.lines.append(one)
-            except NotFoundError:
-                return ""  # the replica is gone, and the archive has its lines
-            except OrcaError as error:
-                return error.message
-            return problem
-
-        problem = await read()
-        if problem and not log.lines:
-            log.problem = problem
-            problem = await read()  # an engine may refuse a read while it restarts the container
-
-        lines, start_ms = log.lines, window_start_ms(seen, replica)
-        if seen.failures and not lines:
-            await read(previous=True)  # its notices are about any node, so they say nothing about this replica
-        elif not seen.failures and len(lines) >= LINES_MAX and lines[0].at_ms >= start_ms:
-            await read(until_ms=max(0, start_ms - 1))  # what was normal for a busy replica
-        log.problem = problem
 
     async def _read_stats(self, seen: Observation, replica: AllocationId, stats: list[StatsView]) -> None:
         # Measuring takes up to a second, and matters only against these limits.
@@ -371,7 +325,7 @@ def _replicas_to_read(seen: Observation) -> list[AllocationId]:
     return list(dict.fromkeys(failed or running))[:REPLICAS_MAX]
 
 
-def _log_problem(seen: Observation, logs: Collection[_Log]) -> str:
+def _log_problem(seen: Observation, logs: Collection[Log]) -> str:
     """Return why the log of a replica could not be read, or an empty string."""
     if not logs and any(one.silent_ms is not None or one.is_unknown for one in seen.view.allocations):
         return "its node is unreachable"
@@ -387,25 +341,3 @@ def _adds_nothing(lines: Sequence[Line], before: Sequence[Line]) -> bool:
     return (lines[0].weight, lines[0].matches[:1]) == (before[0].weight, before[0].matches[:1]) and any(
         is_same_message(one.text, before[0].text) for one in lines
     )
-
-
-def _best_lines(seen: Observation, logs: Mapping[AllocationId, Sequence[LogRecord]]) -> tuple[tuple[Line, ...], int]:
-    """Return the informative lines of the replica whose best line scores highest, and the time of that error."""
-    found: list[tuple[tuple[Line, ...], int]] = []
-    for replica, records in logs.items():
-        start_ms = window_start_ms(seen, replica)
-        recent = [one for one in records if one.at_ms >= start_ms]
-        # A dependency fails some time before its user's alert.
-        normal_ms = min(start_ms, seen.onset_ms if seen.rule is not None else seen.since_ms - SURGE_MS)
-        # An earlier run of a crashing replica logged the same error, which makes it no less decisive.
-        earlier = None if seen.failures else [one.text for one in records if one.at_ms < normal_ms]
-        lines = informative_lines((one.text for one in recent), earlier)
-        lines = tuple(one for one in lines if seen.rule is not None or not one.is_background)
-        if lines and lines[0].weight >= ERROR_WEIGHT and not lines[0].is_background:
-            # An error that goes on may have begun during the start-up.
-            since = recent if seen.failures else records
-            times = (one.at_ms for one in since if is_same_message(one.text, recent[lines[0].index].text))
-            lines = (msgspec.structs.replace(lines[0], first_ms=min(times)), *lines[1:])
-        if lines:
-            found.append((lines, recent[lines[0].index].at_ms if lines[0].weight >= ERROR_WEIGHT else 0))
-    return max(found, key=lambda one: one[0][0].score, default=((), 0))

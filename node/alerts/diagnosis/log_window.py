@@ -8,12 +8,20 @@ from node.monitoring.alert_rules.services import ERROR_STREAK
 from orca.model.alerts.views import AlertRule, AlertView
 from orca.model.events import EventKind, NodeEvent
 from orca.model.ids import AllocationId
+from orca.model.services.views import RolloutView
 
 STREAK_MS: Final = 8_000
 SURGE_MS: Final = 45_000
 SLOW_MS: Final = 120_000
 """How long a failure lasts before it is reported as a streak of errors, as an error rate, or otherwise."""
 STARTUP_MS: Final = 1000
+SKEW_MS: Final = 2_000
+"""Allows for the clocks of nodes, and for the first request to arrive."""
+
+
+def settled_at_ms(rollout: RolloutView) -> int:
+    """Return the time up to which an error counts as one from the start of the revision that `rollout` completed."""
+    return (rollout.ended_at_ms or 0) + SKEW_MS
 
 
 def onset_ms(alert: AlertView, events: Sequence[NodeEvent]) -> int:

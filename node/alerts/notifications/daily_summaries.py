@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from consensus.state.records.alerts import ChannelRecord, notification_key
 from node.alerts.ask.periods import DAY_MS
-from node.alerts.diagnosis.collector import INTERNAL_VIEWER
+from node.alerts.diagnosis.replica_logs import INTERNAL_VIEWER
 from node.alerts.notifications.delivery_policy import ANNOUNCEMENT_PREFIX
 from node.alerts.notifications.driver import RaftReplica
 from node.alerts.notifications.templates import describe_overview

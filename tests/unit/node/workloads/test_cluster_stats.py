@@ -2,7 +2,7 @@
 
 from types import SimpleNamespace
 
-from node.alerts.diagnosis.collector import INTERNAL_VIEWER
+from node.alerts.diagnosis.replica_logs import INTERNAL_VIEWER
 from node.api.query_param_types import StatsQuery
 from node.workloads.cluster_logs_exec import ClusterReplicas
 from orca.errors import NotFoundError

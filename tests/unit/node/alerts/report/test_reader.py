@@ -7,7 +7,7 @@ import pytest
 import trio
 from msgspec.structs import replace
 
-from node.alerts.diagnosis.collector import INTERNAL_VIEWER
+from node.alerts.diagnosis.replica_logs import INTERNAL_VIEWER
 from node.alerts.report.reader import ReportReader
 from orca.errors import NotAvailableError
 from orca.model.alerts.incident_evidence import ChangeSupport, RecentChange
