@@ -36,6 +36,7 @@ nav:
       - updates.md
       - images.md
       - secrets.md
+      - database-password.md
       - jobs.md
       - scheduling.md
       - wasm.md
@@ -46,6 +47,7 @@ nav:
       - witness.md
       - pool.md
       - restore.md
+      - undelete.md
       - backups.md
       - previews.md
       - storage.md

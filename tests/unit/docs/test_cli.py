@@ -17,6 +17,7 @@ WRITTEN = [page for page in PAGES if page != cli_reference.PAGE]
 def command_lines(script):
     """Yield the arguments of each `orca` command in shell text, including pipelines and substitutions."""
     script = script.replace('--at "$before"', "--at 1800000000")  # the tutorial keeps a Unix time in this variable
+    script = script.replace("\\\n", " ")
     script = re.sub(r"\$\w+|\d?>>?&?\s?[\w/.~-]+|<\s?[\w/.]+", "", script)
     for line in [*script.splitlines(), *re.findall(r'"\$\((orca [^)]*)\)"', script)]:
         lexer = shlex.shlex(line, posix=True, punctuation_chars=True)

@@ -1,4 +1,4 @@
-"""Relative links resolve, and the README leads to every page."""
+"""Relative links resolve, and the manual's index leads to every page."""
 
 import re
 
@@ -25,8 +25,10 @@ def test_links_resolve(page):
     assert broken == []
 
 
-def test_readme_links_to_every_page():
-    assert set(DOCS.glob("*.md")) <= {file for file, _ in links(ROOT / "README.md")}
+def test_readme_leads_to_every_page_through_the_index():
+    index = DOCS / "index.md"
+    assert index in {file for file, _ in links(ROOT / "README.md")}
+    assert set(DOCS.glob("*.md")) - {index} <= {file for file, _ in links(index)}
 
 
 @pytest.mark.parametrize(
