@@ -7,7 +7,7 @@ from orca.timing.backoff import Backoff
 
 RECHECK_S: Final = (30.0, 300.0)
 """The first look after a change catches a former leader's late request, which Hetzner may need 17 s to carry
-out. Later ones catch manual edits.
+out. Later ones catch manual edits, and a token that has expired before it is needed.
 """
 _RETRY: Final = Backoff(first_s=1.0, max_s=60.0)
 RATE_LIMIT_S_MAX: Final = 900.0

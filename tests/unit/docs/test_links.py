@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from tests.unit.docs.pages import DOCS, PAGES, ROOT, anchors, page_id, prose
+from tests.unit.docs.pages import DOCS, PAGES, ROOT, anchors, code_spans, page_id, prose
 
 
 def links(page):
@@ -47,3 +47,12 @@ def test_link_that_the_product_prints_resolves(link):
     name, _, anchor = link.partition("#")
     text = (DOCS / name).read_text()
     assert not anchor or anchor in anchors(text)
+
+
+@pytest.mark.parametrize("page", PAGES, ids=page_id)
+def test_named_source_files_exist(page):
+    spans = code_spans(prose(page.read_text()))
+    paths = [
+        span for span in spans if re.fullmatch(r"(orca|node|consensus|gossip|simulations|tests)/[a-z0-9_/.]*", span)
+    ]
+    assert [path for path in paths if not (ROOT / path).exists()] == []
