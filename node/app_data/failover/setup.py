@@ -30,7 +30,7 @@ from orca.model.ids import ProjectName
 class Failover:
     """The pool's services for the rest of the node.
 
-    `guard_changed` is called after a change to `gate`. The ingress calls `confirm` before it releases a response.
+    `guard_changed` is called after a change to `guard`. The ingress calls `confirm` before it releases a response.
     """
 
     def __init__(
@@ -41,7 +41,7 @@ class Failover:
         *,
         restores: RestoreLocks,
         ownership: OwnershipCheck,
-        gate: StartGuard,
+        guard: StartGuard,
         guard_changed: Callable[[], None],
     ) -> None:
         settings = node.config.failover
@@ -64,7 +64,7 @@ class Failover:
         self.driver = PoolDriver(
             shared,
             self.location,
-            gate,
+            guard,
             guard_changed=guard_changed,
             report=lambda pool: cluster.local_node.update(pool=pool),
         )
