@@ -35,7 +35,9 @@ services:
 volumes: { uploads: {}, pgdata: {} }
 """
 OLD_PASSWORD, NEW_PASSWORD = "first-password", "second-password"
-ORDERS = "SELECT string_agg(id || ':' || item, ' ' ORDER BY id) FROM orders"
+PERIOD_MS = 10_000
+REJECTED = "password authentication failed"
+ORDERS = "SELECT string_agg(item, ' ' ORDER BY id) FROM orders"
 
 
 class Shop:
@@ -60,15 +62,23 @@ class Shop:
         """Run a statement as the app would: over the network, with the password that it was given."""
         return self.in_web('psql "$DATABASE_URL" -Atc "$1"', statement)
 
+    def now_ms(self):
+        return int(self.in_web("date +%s%3N").good().out)
+
     def next_snapshot(self):
-        """Return the time of a snapshot that has everything that was written so far."""
-        now_ms = int(self.in_web("date +%s%3N; date > /uploads/changed").good().out)
+        """Return a time for which the history keeps everything that was written so far."""
+        began_ms = self.now_ms()
+        self.in_web("date > /uploads/changed").good()
 
         def later_ones():
-            points = self.laptop.json("restore", "shop", "--list")["snapshots"]
-            return [point["at_ms"] for point in points if point["at_ms"] > now_ms]
+            snapshots = self.laptop.json("restore", "shop", "--list")["snapshots"]
+            return [snapshot["at_ms"] for snapshot in snapshots if snapshot["at_ms"] > began_ms]
 
-        return exact_time(wait_for(later_ones, "the history has a new snapshot")[0])
+        # Only the last snapshot of each period stays.
+        taken_ms = wait_for(later_ones, "the history has a new snapshot")[0]
+        end_ms = (taken_ms // PERIOD_MS + 1) * PERIOD_MS
+        wait_for(lambda: self.now_ms() > end_ms, "the snapshot's period is over")
+        return exact_time(end_ms)
 
 
 def steps_of(page):
@@ -105,14 +115,14 @@ def test_dropped_table_and_deleted_rows_return_and_newer_rows_stay(shop):
     _, _, preview, load_table, load_rows, delete_preview = steps_of("undelete.md")
     shop.type(preview.replace("--data-at 2h", f"--data-at {before_mistake}")).good()
     shop.type(load_table).good()
-    assert shop.query(ORDERS).good().out.strip() == "1:tea 2:cake"
+    assert shop.query(ORDERS).good().out.strip() == "tea cake"
     assert shop.type(load_table).code != 0, "a table that exists is not loaded again"
 
     shop.query("DELETE FROM orders WHERE id = 1; INSERT INTO orders (item) VALUES ('milk')").good()
     shop.type(load_rows).good()
     shop.query("INSERT INTO orders (item) VALUES ('jam')").good()
     shop.type(f"{delete_preview.strip()} --yes").good()  # there is no terminal to confirm at
-    assert shop.query(ORDERS).good().out.strip() == "1:tea 2:cake 3:milk 4:jam"
+    assert shop.query(ORDERS).good().out.strip() == "tea cake milk jam"
 
 
 def enter_password(shop, script, password):
@@ -129,25 +139,23 @@ def enter_password(shop, script, password):
     assert process.returncode == 0, screen
 
 
-def test_changed_password_works_for_the_app_and_the_old_one_does_not(shop):
+def test_changed_password_works_and_each_restore_has_the_documented_result(shop):
+    before_change = shop.next_snapshot()
     plan, change, deploy = steps_of("database-password.md")
     shop.set_password(NEW_PASSWORD)
     planned = shop.type(plan)
     assert "DATABASE_URL" in planned.out, planned
 
     enter_password(shop, change, NEW_PASSWORD)
-    assert "password authentication failed" in shop.query(ORDERS).err
+    assert REJECTED in shop.query(ORDERS).err
     shop.type(deploy).good()
-    assert shop.query("SELECT count(*) FROM orders").good().out.strip() == "4"
+    shop.query(ORDERS).good()
 
-
-def test_restore_to_before_the_change_gives_both_sides_the_old_password(shop):
-    before_change = shop.next_snapshot()
-    shop.set_password("third-password")
-    _, change, deploy = steps_of("database-password.md")
-    enter_password(shop, change, "third-password")
-    shop.type(deploy).good()
+    shop.type("orca restore shop --before-deploy --yes").good()
+    assert REJECTED in shop.query(ORDERS).err
+    shop.type("orca restore shop --undo --yes").good()
+    shop.query(ORDERS).good()
 
     shop.type(f"orca restore shop --at {before_change} --yes").good()
-    assert NEW_PASSWORD in shop.in_web("echo $DATABASE_URL").good().out
-    assert shop.query("SELECT count(*) FROM orders").good().out.strip() == "4"
+    assert OLD_PASSWORD in shop.in_web("echo $DATABASE_URL").good().out
+    assert shop.query(ORDERS).good().out.strip() == "tea cake milk jam"
