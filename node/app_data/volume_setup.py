@@ -14,6 +14,7 @@ from node.app_data.pool_members.driver import PoolDriver
 from node.app_data.pool_members.preparation import gather_volumes
 from node.app_data.replication_monitor import monitor_databases, monitor_projects
 from node.app_data.standby_readiness import StandbyReadiness
+from node.app_data.switchover import Switchovers
 from node.app_data.volumes.standby_reconciler import StandbyReconciler
 from node.app_data.volumes.transfer.cleanup import clean_up
 from node.app_data.volumes.transfer.context import TransferContext
@@ -108,7 +109,7 @@ def volume_feature(  # noqa: PLR0913 - a composition root
     return Feature(
         routes=routes_of(
             VolumeAdminEndpoints(operations),
-            SwitchoverEndpoints(cluster.proposer, node.observed, cluster.replica.situation),
+            SwitchoverEndpoints(Switchovers(cluster.proposer, node.observed, cluster.replica.situation)),
         ),
         mesh_handlers={Purpose.VOLUME: sender.serve, Purpose.VOLUME_LIST: inventory.serve},
         early_tasks={"paused writers": pause.recover},

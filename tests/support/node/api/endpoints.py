@@ -29,6 +29,7 @@ from node.app_data.endpoints.earlier_files import EarlierFileEndpoints
 from node.app_data.endpoints.switchover import SwitchoverEndpoints
 from node.app_data.endpoints.volume_backups import VolumeEndpoints
 from node.app_data.endpoints.volumes import VolumeAdminEndpoints
+from node.app_data.switchover import Switchovers
 from node.app_data.volumes.api_operations import ProjectFiles, StorageService
 from node.app_data.volumes.compose_adoption import ComposeAdoption
 from node.cluster.endpoints.api_tokens_and_audit import ApiTokenEndpoints
@@ -191,7 +192,7 @@ class Endpoints:
             BackupEndpoints(fake.backups, fake.secrets),
             RepositoryEndpoints(no_repository(fake)),
             VolumeAdminEndpoints(fake.admitted.volume_operations),
-            SwitchoverEndpoints(fake.admitted.proposer, ObservedTable(), fake.admitted.situation),
+            SwitchoverEndpoints(Switchovers(fake.admitted.proposer, ObservedTable(), fake.admitted.situation)),
             UpdateProgressEndpoints(lambda: fake.admitted.state),
             RestoreEndpoints(restores, lambda: None),
             *storage_endpoints(fake),
