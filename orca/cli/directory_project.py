@@ -6,7 +6,8 @@ from pathlib import Path
 
 from orca.cli.output.console import Console
 from orca.errors import OrcaError
-from orca.specs.file_loader import FILE_NAMES, projects_in
+from orca.specs.file_loader import projects_in
+from orca.specs.file_names import FILE_NAMES
 
 
 def choose(console: Console, reported: set[str], ids: Sequence[str]) -> str | None:

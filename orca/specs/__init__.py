@@ -12,7 +12,8 @@ TOML service files (`[[service]]` tables) and Compose files share one pipeline:
 
 `shared_settings` reads the keys that a `[[service]]` table has in common with a Compose service's `x-orca` block.
 
-Only `file_loader` and `unread_files` do I/O, and they block.
+`file_loader` loads from disk: `file_discovery` chooses the files, and `file_reader` passes them to the pipeline. A
+module that does I/O says "Blocks" in its first line.
 
 Input is untrusted: a file has at most 1 MiB and 32 nesting levels, and
 everything that expands or repeats is charged to the `budget` of the load. Duplicate keys and unknown tags are rejected.

@@ -158,7 +158,7 @@ async def _load(
     from orca.commands.deploy_docker_credentials import with_docker_logins
     from orca.commands.project_directories import Upload
     from orca.model.ids import ProjectName
-    from orca.specs.file_loader import ComposeOptions
+    from orca.specs.compose_options import ComposeOptions
 
     environment = await trio.to_thread.run_sync(
         read_environment, values["env_files"], session.console.environ, abandon_on_cancel=True

@@ -25,7 +25,7 @@ from orca.errors import InvalidRequestError
 from orca.git_checkout import MissingContent
 from orca.model.ids import ProjectName, display_name
 from orca.model.spec import MountKind
-from orca.specs.file_loader import ComposeOptions
+from orca.specs.compose_options import ComposeOptions
 from orca.specs.local_files import check_inside
 
 if TYPE_CHECKING:

@@ -14,9 +14,11 @@ from orca.commands.deploy import DeployInput, join_inputs
 from orca.errors import InvalidRequestError, InvalidSpecError, Problem
 from orca.model.ids import ProjectName, ServiceId
 from orca.model.spec import ServiceSpec
+from orca.specs.compose_options import ComposeOptions
+from orca.specs.compose_overrides import is_override_of
 from orca.specs.compose_project_name import ProjectNames
 from orca.specs.error_collector import is_over_budget, warning_texts
-from orca.specs.file_loader import ComposeOptions, is_override_of, load_path
+from orca.specs.file_loader import load_path
 from orca.specs.local_files import read_bounded, read_env_files
 from orca.specs.relative_binds import RelativeBind
 from orca.specs.stored_variables import VariableSources

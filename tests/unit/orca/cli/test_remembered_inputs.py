@@ -18,7 +18,7 @@ from orca.cli.services.deploy_input import load_for_cluster
 from orca.cli.services.service_files import FileOptions
 from orca.errors import NotFoundError, PayloadTooLargeError
 from orca.model.sources.variables import STORED_BYTES_MAX, Definition, ProjectVariables, VariablesReply
-from orca.specs.file_loader import ComposeOptions
+from orca.specs.compose_options import ComposeOptions
 from tests.process.daemon.repository import Repository
 from tests.support.docker_compose import write_files
 

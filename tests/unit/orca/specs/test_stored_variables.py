@@ -7,7 +7,8 @@ import pytest
 
 from orca.errors import InvalidRequestError, InvalidSpecError
 from orca.model.sources.variables import Definition, LineKind, ProjectVariables, VariablesReply
-from orca.specs.file_loader import ComposeOptions, load_path
+from orca.specs.compose_options import ComposeOptions
+from orca.specs.file_loader import load_path
 from orca.specs.remembered_inputs import to_store
 from orca.specs.replaced_inputs import compare
 from orca.specs.stored_variables import Checkout

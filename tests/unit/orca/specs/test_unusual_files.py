@@ -8,7 +8,8 @@ import pytest
 from orca.cli.services.secret_import import read_secrets
 from orca.errors import InvalidRequestError, InvalidSpecError
 from orca.specs import named_pipe
-from orca.specs.file_loader import ComposeOptions, load_path
+from orca.specs.compose_options import ComposeOptions
+from orca.specs.file_loader import load_path
 
 
 @pytest.mark.parametrize("body", ["\ta:\n\t\timage: x", "  a:\n  \timage: x", "  a:\n    image: x\n\tuser: y"])

@@ -7,7 +7,8 @@ from msgspec.structs import replace
 
 from orca.cli.services.service_files import FileOptions, load_input, read_environment
 from orca.errors import InvalidRequestError, InvalidSpecError, NotFoundError
-from orca.specs.file_loader import ComposeOptions, load_path
+from orca.specs.compose_options import ComposeOptions
+from orca.specs.file_loader import load_path
 from orca.specs.text_loader import load_text
 from tests.support.docker_compose import compose_config, write_files
 
