@@ -3,6 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
+from consensus.state.commands import DrainNode
 from consensus.state.commands.failover import SwitchProject
 from orca.model.allocation import DesiredStatus
 from orca.model.failover import CopyFault
@@ -60,3 +61,26 @@ def test_running_job_is_replaced_in_a_takeover_wherever_it_runs():
     after = {placed.id for placed in world.state.allocations_of(job.id) if placed.desired is DesiredStatus.RUNNING}
     assert len(after) == 3
     assert after.isdisjoint(placed.id for placed in before)
+
+
+def test_drained_standby_keeps_its_copy_while_it_may_be_the_only_one_with_a_write():
+    world = FailoverWorld.running(nodes="abcd")
+    drained = world.group.standbys[0]
+    world.faults = {world.state.nodes[world.group.owner].name: {"is_confirmed": False}}
+    world.order(DrainNode, node=drained)
+    world.run()
+    assert drained not in world.group.synchronous
+    assert drained in world.group.members
+
+    world.faults = {}
+    world.run()
+    assert drained not in world.group.members
+
+
+@pytest.mark.parametrize("accepts_loss", [False, True])
+def test_switchover_to_a_node_without_a_copy_is_rejected(accepts_loss):
+    world = FailoverWorld.running(nodes="abcd")
+    before = world.group
+    (spare,) = world.state.nodes.keys() - before.members
+    outcome = world.apply(SwitchProject(**world._stamp(), project="shop", node=spare, accepts_loss=accepts_loss))
+    assert (outcome.error, world.group) == ("conflict", before)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from consensus.failover.ownership import PATIENCE_MS, SILENCE_MS, Evidence, advance, in_quorum
+from consensus.failover.ownership import PATIENCE_MS, SILENCE_MS, Evidence, advance, in_quorum, with_settings
 from consensus.state.failover_records import FailoverPhase
 from orca.model.failover import CopyFault, CopyReport, FailoverSpec, SnapshotId
 from orca.model.postgres import Priority
@@ -158,3 +158,17 @@ def test_forced_quorum_recovery_ends_the_epoch_even_of_a_working_owner():
     recovered = in_quorum(group(), 1, NOW_MS)
     copies = {node: final(4, version=recovered.version) for node in "abc"}
     assert step(recovered, **copies).epoch > recovered.version > VERSION
+
+
+def test_report_from_an_earlier_election_does_not_protect_the_new_owner():
+    """That member may have accepted other snapshots since, so a second takeover must not rely on it."""
+    forced = group(phase=ELECTING, successor="b", accepts_loss=True)
+    after = step(forced, b=final(4), c=final(4, version=VERSION - 1))
+    assert (after.owner, after.guarantors, after.is_protected) == ("b", (), False)
+
+
+def test_standby_from_before_failover_was_turned_on_does_not_take_over():
+    """No response has waited for it, so it may lack acknowledged writes."""
+    moving = group(settings=FailoverSpec(standbys=0))
+    after = step(with_settings(moving, FailoverSpec()), b=copy(), c=copy())
+    assert (after.phase, after.owner) == (SERVING, "a")

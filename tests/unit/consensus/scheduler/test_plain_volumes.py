@@ -3,6 +3,7 @@
 import pytest
 
 from consensus.state.commands.services_and_plans import RemoveServices
+from consensus.state.commands.volume_transfers import RemoveVolume
 from consensus.state.transfer_records import Cleanup
 from consensus.state.volume_groups import owners
 from node.agent.uninstall import uninstall_report
@@ -103,3 +104,12 @@ def test_database_is_not_removed_while_its_primary_is_down():
     site.wait(60)
     assert "has no working primary" in site.command(RemoveServices, project="default", plain_volumes=True)
     assert site.state.services
+
+
+def test_volume_cannot_be_removed_while_it_is_copied_out_of_the_pool():
+    world = FailoverWorld.running()
+    take_down(world, plain_volumes=True)
+    while world.group.change is None:
+        assert world.plan_once()
+    outcome = world.apply(RemoveVolume(**world._stamp(), volume="shop/data", removal="r1"))
+    assert (outcome.error, world.group.volume_ids, world.state.leftovers) == ("conflict", {"shop/data"}, {})

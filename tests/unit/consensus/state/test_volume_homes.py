@@ -16,6 +16,7 @@ from consensus.state.commands import (
 )
 from consensus.state.commands.base import SCHEMA
 from consensus.state.commands.volume_transfers import BeginSwitch, FinishMove, MoveVolume, RemoveVolume
+from consensus.state.handlers import volumes
 from node.app_data.volumes.volume_views import volume_views
 from orca.model.image_pin import ImagePin
 from tests.unit.consensus.volume_cluster import DATA, A, B, C, VolumeCluster, database
@@ -95,3 +96,21 @@ def test_move_does_not_switch_a_volume_that_was_linked_while_it_copied():
     cluster.move("copying")
     link(cluster)
     assert "in use by shop/web" in cluster.refusal(BeginSwitch, move="m1")
+
+
+def test_lost_volume_is_not_replaced_by_an_empty_one_that_its_node_reports():
+    cluster = VolumeCluster.running()
+    cluster.do(ConfirmVolume, volume=DATA, node=A, fingerprint="original")
+    cluster.do(ReportMissingVolume, volume=DATA, allocation=cluster.copies()[0].id)
+    assert cluster.refusal(ConfirmVolume, volume=DATA, node=A, fingerprint="empty").startswith("conflict")
+    cluster.settle()
+    assert cluster.where() == []
+
+
+def test_full_table_of_volumes_forgets_only_those_of_removed_services(monkeypatch):
+    """A service whose volume is forgotten could start on another node, with an empty one."""
+    monkeypatch.setattr(volumes, "VOLUMES_MAX", 2)
+    cluster = VolumeCluster.running(database(), database("old", name="old"))
+    cluster.remove("default/old")
+    cluster.deploy(database("new", name="new"))
+    assert sorted(cluster.state.volumes) == [DATA, "default/new"]

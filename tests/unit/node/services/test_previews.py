@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from consensus.state.commands import AdmitNode, ConfirmVolume, PutDataKey, PutSecrets, StartService
 from consensus.state.commands.base import SCHEMA
 from consensus.state.commands.credentials import EncryptedEntry
-from consensus.state.commands.previews import ExpirePreview
+from consensus.state.commands.previews import ExpirePreview, PreviewEntry
 from consensus.state.commands.restores import ReportRestore
 from consensus.state.commands.services_and_plans import RemoveServices
 from consensus.state.commands.volume_transfers import RemoveVolume
@@ -407,3 +407,14 @@ def test_only_a_rehearsal_reads_the_files_of_the_host(source, read_only, is_kept
     spec = confined(spec, rehearsal)
     assert [(mount.read_only, mount.is_data) for mount in spec.mounts] == [(True, False)] * is_kept
     assert confined(spec, rehearsal) == spec
+
+
+def test_preview_cannot_put_its_data_into_a_volume_of_production():
+    world = World.running(WEB)
+    spec = confined(replace(WEB, project="pr", routes=()), PreviewRecord(source="shop"))
+    source = VolumeSource(volume="shop/data", origin="shop/data", kind=SourceKind.BACKUP, at_ms=1, part="p")
+    outcome = world.put(spec, copy=PreviewEntry(project="pr", source="shop", sources=(source,)))
+    assert (outcome.error, world.state.restores) == ("invalid_request", {})
+
+    own = replace(source, volume="pr/data")
+    assert not world.put(spec, copy=PreviewEntry(project="pr", source="shop", sources=(own,))).error

@@ -37,6 +37,7 @@ from orca.backup_times import format_end
 from orca.cli.data.backup_repository_output import print_advice
 from orca.cli.output.console import Console
 from orca.errors import ConflictError, InvalidRequestError, NotAvailableError, NotFoundError
+from orca.model.restore import SourceKind, VolumeSource
 from orca.repository_address import parse_repository
 
 HOUR = 3_600_000
@@ -299,3 +300,17 @@ def test_listing_marks_a_backup_that_a_wrong_clock_has_dated_in_the_future(capsy
     shown = capsys.readouterr().out
     assert "backup b900 is dated in the future" in shown
     assert "backup b1 " not in shown
+
+
+def test_retention_deletes_nothing_while_a_snapshot_cannot_be_read():
+    """It may be the backup that names `p1`, which now looks like an abandoned upload."""
+    snapshots = [upload(1), *backup(2)]
+    assert deleted(snapshots) == {"p1"}
+    catalog = Catalog(snapshots, unread=["b1"])
+    assert expired(catalog, catalog.backups[0], ONLY_LAST, "") == []
+
+
+def test_retention_spares_the_data_that_a_restore_or_its_undo_needs():
+    catalog = Catalog([*backup(1), *backup(2)])
+    needed = VolumeSource(volume="shop/data", origin="shop/data", kind=SourceKind.BACKUP, at_ms=HOUR, part="p1")
+    assert expired(catalog, catalog.backups[0], ONLY_LAST, "", spared=[needed]) == ["b1"]

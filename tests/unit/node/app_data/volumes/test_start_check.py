@@ -6,6 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from consensus.state.commands import AcceptEmptyVolumes, ConfirmVolume, Reservation, ReserveVolumes
+from consensus.state.commands.volume_transfers import ReportRefresh, SetStandby
 from consensus.state.failover_records import FailoverGroup
 from consensus.state.handlers.failover import put_failover_group
 from consensus.state.transfer_records import VolumeRef
@@ -112,3 +113,23 @@ async def test_file_of_the_system_that_this_host_lacks_is_left_out_and_not_creat
 
     assert [mount.target for mount in prepared.mounts] == ["/data", present]
     assert not (await inspect_path(missing)).exists
+
+
+async def test_replica_does_not_start_on_an_emptied_volume_whose_standby_has_the_files(tmp_path):
+    """It would create an empty database, which the next refresh would copy over the standby."""
+    database = await Database.started(tmp_path, "named")
+    cluster = database.cluster
+    (source,) = cluster.where()
+    target = next(node for node in cluster.state.nodes if node != source)
+    timing = {"interval_ms": 60_000, "pause_max_ms": 500}
+    cluster.order(SetStandby, volume="default/data", standby="s1", source=source, target=target, **timing)
+    request = cluster.state.standbys["s1"].requests
+    refresh = ReportRefresh(
+        at_ms=cluster.at_ms, standby="s1", request=request, data_at_ms=1, main_volume="default/data"
+    )
+    assert not cluster.apply(refresh).error
+    await database.start()
+
+    (database.directory / "rows").unlink()
+    with pytest.raises(NotAvailableError):
+        await database.start()

@@ -11,7 +11,7 @@ from node.app_data.restores.repository_driver import next_work
 from orca.cli.output.failover import summary_line
 from orca.errors import NotFoundError
 from orca.model.allocation import Phase
-from orca.model.restore import RestorePhase, SourceKind
+from orca.model.restore import UNDO_MS, RestorePhase, SourceKind
 from tests.support.consensus.scheduler.failover_world import app
 from tests.support.node.restores import RestoreWorld
 from tests.unit.node.services.restores.test_restores import OLD, deploy, web
@@ -123,3 +123,26 @@ async def test_snapshots_stay_restorable_after_a_deploy_has_taken_their_volume_o
     world.run()
     assert world.restore.phase is RestorePhase.DONE
     assert "shop/data" not in world.group.volume_ids, "the files still say so"
+
+
+async def test_history_and_revisions_do_not_expire_under_a_running_restore():
+    world = await taken_down(is_cleaned_up=False)
+    await world.begin(at_ms=world.deleted_at_ms)
+    world.at_ms += UNDO_MS + DAY_MS
+    world.run()
+
+    world.finish_cleanups()
+    world.report_work()
+    world.report_work()
+    assert (world.running_code(), world.group.volume_ids) == (OLD, VOLUMES)
+
+
+async def test_history_is_not_erased_under_a_running_restore():
+    world = await taken_down(is_cleaned_up=False)
+    await world.begin(at_ms=world.deleted_at_ms)
+    assert world.apply(ForgetReplacedData(**world._stamp(), project="shop", with_history=True)).error == "conflict"
+
+    world.finish_cleanups()
+    world.report_work()
+    world.report_work()
+    assert (world.running_code(), world.group.volume_ids) == (OLD, VOLUMES)

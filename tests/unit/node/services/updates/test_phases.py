@@ -8,6 +8,7 @@ from consensus.state.commands import AcquireLock
 from consensus.state.commands.failover import SwitchProject
 from consensus.state.commands.following import SkipImages
 from consensus.state.commands.restores import CancelRestore
+from consensus.state.commands.volume_transfers import RemoveVolume
 from consensus.state.handlers.updates import abandon_updates
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
 from consensus.state.undone_releases import UndoneReleases
@@ -391,3 +392,31 @@ def test_databases_of_the_project_are_no_obstacle():
 )
 def test_step_is_retried_briefly_unless_that_is_futile_or_holds_up_clients(action, error, failing_s, is_retried):
     assert may_retry(Step(action), error("no luck"), failing_s) is is_retried
+
+
+def test_volume_that_an_undo_would_need_cannot_be_removed():
+    world = UpdateWorld.running(version(1), version(1, "old", volume="more"))
+    world.begin_update(version(2), prune_projects=("shop",))
+    world.go_to(UpdatePhase.APPLYING)
+    assert world.apply(RemoveVolume(**world._stamp(), volume="shop/more", removal="r1")).error == "conflict"
+
+    world.report_phase(failure="status 500")
+    world.go_to(UpdatePhase.UNDONE)
+    assert (world.running_code(), world.group.volume_ids) == ({"web": "1", "old": "1"}, {"shop/data", "shop/more"})
+
+
+def test_update_with_the_request_id_of_the_last_one_is_rejected(world):
+    """It would take the earlier checkpoint for its own, and its undo would lose every write since."""
+    world.go_to(UpdatePhase.DONE)
+    del world.state.requests[world.update.id]
+    outcome = world.apply(world.begin_command(version(3), request_id=world.update.id))
+    assert (outcome.error, world.update.phase) == ("conflict", UpdatePhase.DONE)
+
+
+async def test_update_keeps_the_data_that_an_earlier_restore_has_replaced():
+    world = UpdateWorld.running(version(1))
+    await world.complete(at_ms=world.at_ms)
+    (replaced,) = world.restore.replaced
+    world.begin_update(version(2))
+    world.go_to(UpdatePhase.DONE)
+    assert replaced in world.restore.replaced
