@@ -8,6 +8,7 @@ from consensus.state.commands.failover import SwitchProject
 from orca.model.allocation import DesiredStatus
 from orca.model.failover import CopyFault
 from orca.model.job_derivation import one_off_of
+from orca.model.postgres import PostgresSpec
 from orca.model.spec import ServiceMode
 from tests.support.consensus.scheduler.failover_world import FailoverWorld, app
 
@@ -84,3 +85,19 @@ def test_switchover_to_a_node_without_a_copy_is_rejected(accepts_loss):
     (spare,) = world.state.nodes.keys() - before.members
     outcome = world.apply(SwitchProject(**world._stamp(), project="shop", node=spare, accepts_loss=accepts_loss))
     assert (outcome.error, world.group) == ("conflict", before)
+
+
+def test_takeover_of_a_project_leaves_the_members_of_its_replicated_database_running():
+    """They keep their own copies, and stopping them all would end the database's service and its replication."""
+    database = app("db", "db", image="postgres:17", postgres=PostgresSpec(), routes=())
+    world = FailoverWorld.running(app(), database)
+    former = world.group.owner
+    members = [placed for placed in world.state.allocations_of("shop/db") if placed.node != former]
+    assert members
+
+    world.lose(world.state.nodes[former].name)
+    world.run(30)
+
+    assert world.group.owner != former
+    assert world.group.volume_ids == {"shop/data"}
+    assert [placed for placed in world.state.allocations_of("shop/db") if placed in members] == members

@@ -15,7 +15,6 @@ from node.app_data.pool.volume_changes import check_separate
 from orca.errors import ConflictError
 from orca.model.allocation import DesiredStatus, Phase
 from orca.model.failover import FailoverSpec, HistorySpec
-from orca.model.postgres import PostgresSpec
 from orca.model.spec import MountKind, MountSpec, PlacementSpec
 from tests.support.consensus.scheduler.failover_world import FailoverWorld, app
 
@@ -157,11 +156,3 @@ def test_backup_is_restored_only_into_the_live_data():
         check_pooled_target(world.state, "shop/data", owner, "docker:engine inode=12 birth_ns=9")
     with pytest.raises(ConflictError, match="not its owner"):
         check_pooled_target(world.state, "shop/data", standby, MOUNTED)
-
-
-def test_replicated_database_keeps_its_volume_out_of_the_pool():
-    """The pool exists only on its owner, so the database's standbys would have no volume for their copies."""
-    database = app("db", "db", image="postgres:17", postgres=PostgresSpec(), routes=())
-    world = FailoverWorld.running(app(), database)
-    assert list(failover_projects(world.state)["shop"].wanted) == ["shop/data"]
-    assert world.group.claimed_ids == {"shop/data"}

@@ -108,8 +108,10 @@ def test_database_is_not_removed_while_its_primary_is_down():
 
 def test_volume_cannot_be_removed_while_it_is_copied_out_of_the_pool():
     world = FailoverWorld.running()
+    world.faults = {name: {"change": None} for name in "abc"}  # the copy does not end
     take_down(world, plain_volumes=True)
-    while world.group.change is None:
-        assert world.plan_once()
+    world.run()
+    assert not world.state.allocations
+
     outcome = world.apply(RemoveVolume(**world._stamp(), volume="shop/data", removal="r1"))
     assert (outcome.error, world.group.volume_ids, world.state.leftovers) == ("conflict", {"shop/data"}, {})

@@ -128,8 +128,10 @@ async def test_snapshots_stay_restorable_after_a_deploy_has_taken_their_volume_o
 async def test_history_and_revisions_do_not_expire_under_a_running_restore():
     world = await taken_down(is_cleaned_up=False)
     await world.begin(at_ms=world.deleted_at_ms)
+    group = world.group.id
     world.at_ms += UNDO_MS + DAY_MS
     world.run()
+    assert [kept.id for kept in world.state.failover.values()] == [group], "its snapshots end with it"
 
     world.finish_cleanups()
     world.report_work()
