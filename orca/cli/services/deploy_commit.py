@@ -25,7 +25,7 @@ from orca.git.commit_outcome import CommitOutcome
 from orca.git.git_checkout import MissingContent
 from orca.model.ids import ProjectName, display_name
 from orca.model.spec.service import MountKind
-from orca.specs.file_loader import ComposeOptions
+from orca.specs.compose_options import ComposeOptions
 from orca.specs.local_files import check_inside
 
 if TYPE_CHECKING:

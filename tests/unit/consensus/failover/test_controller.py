@@ -3,8 +3,10 @@
 import pytest
 from msgspec.structs import replace
 
+from consensus.state.commands import DrainNode
 from consensus.state.commands.failover import SwitchProject
 from orca.model.failover.reports import CopyFault
+from orca.model.postgres import PostgresSpec
 from orca.model.replicas.allocation import DesiredStatus
 from orca.model.spec.job_derivation import one_off_of
 from orca.model.spec.service import ServiceMode
@@ -60,3 +62,42 @@ def test_running_job_is_replaced_in_a_takeover_wherever_it_runs():
     after = {placed.id for placed in world.state.allocations_of(job.id) if placed.desired is DesiredStatus.RUNNING}
     assert len(after) == 3
     assert after.isdisjoint(placed.id for placed in before)
+
+
+def test_drained_standby_keeps_its_copy_while_it_may_be_the_only_one_with_a_write():
+    world = FailoverWorld.running(nodes="abcd")
+    drained = world.group.standbys[0]
+    world.faults = {world.state.nodes[world.group.owner].name: {"is_confirmed": False}}
+    world.order(DrainNode, node=drained)
+    world.run()
+    assert drained not in world.group.synchronous
+    assert drained in world.group.members
+
+    world.faults = {}
+    world.run()
+    assert drained not in world.group.members
+
+
+@pytest.mark.parametrize("accepts_loss", [False, True])
+def test_switchover_to_a_node_without_a_copy_is_rejected(accepts_loss):
+    world = FailoverWorld.running(nodes="abcd")
+    before = world.group
+    (spare,) = world.state.nodes.keys() - before.members
+    outcome = world.apply(SwitchProject(**world._stamp(), project="shop", node=spare, accepts_loss=accepts_loss))
+    assert (outcome.error, world.group) == ("conflict", before)
+
+
+def test_takeover_of_a_project_leaves_the_members_of_its_replicated_database_running():
+    """They keep their own copies, and stopping them all would end the database's service and its replication."""
+    database = app("db", "db", image="postgres:17", postgres=PostgresSpec(), routes=())
+    world = FailoverWorld.running(app(), database)
+    former = world.group.owner
+    members = [placed for placed in world.state.allocations_of("shop/db") if placed.node != former]
+    assert members
+
+    world.lose(world.state.nodes[former].name)
+    world.run(30)
+
+    assert world.group.owner != former
+    assert world.group.volume_ids == {"shop/data"}
+    assert [placed for placed in world.state.allocations_of("shop/db") if placed in members] == members

@@ -3,6 +3,7 @@
 import pytest
 
 from consensus.state.commands.services_and_plans import RemoveServices
+from consensus.state.commands.volume_transfers import RemoveVolume
 from consensus.state.queries.volumes.groups import owners
 from consensus.state.records.volume_transfers import Cleanup
 from node.agent.uninstall import uninstall_report
@@ -104,3 +105,14 @@ def test_database_is_not_removed_while_its_primary_is_down():
     site.wait(60)
     assert "has no working primary" in site.command(RemoveServices, project="default", plain_volumes=True)
     assert site.state.services
+
+
+def test_volume_cannot_be_removed_while_it_is_copied_out_of_the_pool():
+    world = FailoverWorld.running()
+    world.faults = {name: {"change": None} for name in "abc"}  # the copy does not end
+    take_down(world, plain_volumes=True)
+    world.run()
+    assert not world.state.allocations
+
+    outcome = world.apply(RemoveVolume(**world._stamp(), volume="shop/data", removal="r1"))
+    assert (outcome.error, world.group.volume_ids, world.state.leftovers) == ("conflict", {"shop/data"}, {})
