@@ -10,11 +10,11 @@ from node.app_data.backups.volumes import VolumeData
 from node.app_data.endpoints.failover import SwitchoverEndpoints
 from node.app_data.endpoints.volumes import VolumeAdminEndpoints
 from node.app_data.failover.replication_monitor import monitor_databases, monitor_projects
+from node.app_data.failover.switchover import Switchovers
 from node.app_data.history.rpc import HistoryRpc, pin_last_data
 from node.app_data.pool_members.driver import PoolDriver
 from node.app_data.pool_members.preparation import gather_volumes
 from node.app_data.standby_readiness import StandbyReadiness
-from node.app_data.switchover import Switchovers
 from node.app_data.volumes.file_standby_reconciler import FileStandbyReconciler
 from node.app_data.volumes.transfer.cleanup import clean_up
 from node.app_data.volumes.transfer.context import TransferContext

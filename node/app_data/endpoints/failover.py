@@ -7,7 +7,7 @@ import msgspec
 
 from node.api.permissions import ADMIN, Permission, Scope
 from node.api.routing import CHANGE_ERRORS, BodyKind, Call, NoBody, NoQuery, route
-from node.app_data.switchover import Switchovers, switchover_plan
+from node.app_data.failover.switchover import Switchovers, switchover_plan
 from orca.errors import ConflictError, NotFoundError
 from orca.model.ids import ProjectName, ServiceId
 from orca.model.postgres import ProjectSwitchoverRequest, SwitchoverReply, SwitchoverRequest

@@ -29,7 +29,7 @@ from node.app_data.endpoints.earlier_files import EarlierFileEndpoints
 from node.app_data.endpoints.failover import SwitchoverEndpoints
 from node.app_data.endpoints.volume_backups import VolumeEndpoints
 from node.app_data.endpoints.volumes import VolumeAdminEndpoints
-from node.app_data.switchover import Switchovers
+from node.app_data.failover.switchover import Switchovers
 from node.app_data.volumes.api_operations import ProjectFiles, StorageService
 from node.app_data.volumes.compose_adoption import ComposeAdoption
 from node.cluster.endpoints.api_tokens_and_audit import ApiTokenEndpoints

@@ -10,8 +10,8 @@ from consensus.state.commands.failover import SwitchProject
 from consensus.state.commands.restores import ForgetReplacedData
 from consensus.state.queries.replicated_data.lookup import replicated_data, transfer_conflict
 from node.app_data.failover.events import FailoverEvents
+from node.app_data.failover.switchover import choose_owner
 from node.app_data.pool.member_record import MemberRecord
-from node.app_data.switchover import choose_owner
 from node.services.deploy_warnings import protection_warnings
 from orca.cli.output.failover import summary_line
 from orca.errors import ConflictError

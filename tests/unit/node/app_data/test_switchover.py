@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from node.app_data.switchover import Switchovers
+from node.app_data.failover.switchover import Switchovers
 from orca.errors import ConflictError, InvalidRequestError
 from orca.model.access.roles_and_ca_states import Author
 from orca.model.postgres import SwitchoverRequest

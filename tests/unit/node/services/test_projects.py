@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from consensus.state.commands import RestartService
 from consensus.state.commands.services_and_plans import RemoveServices, RollbackProject
 from consensus.state.snapshot import encode_snapshot
-from node.app_data.switchover import switchover_plan
+from node.app_data.failover.switchover import switchover_plan
 from node.cluster.secrets.spec_credentials import SpecCredentials
 from node.services.cron.views import schedule_views
 from node.services.previews.cloning import ProjectCloner

@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from consensus.state.commands import DrainNode
 from consensus.state.commands.failover import SwitchProject
-from node.app_data.switchover import choose_owner
+from node.app_data.failover.switchover import choose_owner
 from orca.commands.switch_project import resolve_switchover, switch_away, wait_for_switchover
 from orca.errors import ConflictError, InvalidRequestError, NotAvailableError, NotFoundError
 from orca.model.postgres import PostgresView, SwitchoverReply, SwitchoverRequest

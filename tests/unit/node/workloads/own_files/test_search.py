@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from consensus.scheduler.forecast import Forecast
 from consensus.verdict.views import views_with_protection
-from node.app_data.switchover import switchover_plan
+from node.app_data.failover.switchover import switchover_plan
 from node.monitoring.doctor.project_checks import stray_data_findings
 from node.runtime.docker.container.own_files import Listing, OwnFile, list_directory
 from node.store.data_directory import DataDirectory
