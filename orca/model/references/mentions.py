@@ -96,14 +96,6 @@ def named_hosts(spec: ServiceSpec) -> list[str]:
     return list(dict.fromkeys(host.lower() for host in hosts))
 
 
-def outside_hosts(spec: ServiceSpec, siblings: Sequence[ServiceSpec]) -> list[str]:
-    """Return the hosts in the service's environment that are no services or domains of its project."""
-    urls = [f"tcp://{value}" if key.endswith("HOST") and "/" not in value else value for key, value in spec.env.items()]
-    hosts = {url["host"] for url in map(_URL.fullmatch, urls) if url and "." in url["host"]}
-    hosts -= {"0.0.0.0", "127.0.0.1", *(route.domain for other in siblings for route in other.routes)}  # noqa: S104
-    return sorted(host for host in hosts if not (host.endswith(ZONE_SUFFIX) or service_named(host, siblings)))
-
-
 def service_named(host: str, specs: Iterable[ServiceSpec]) -> ServiceSpec | None:
     """Return the service that `host` resolves to."""
     name, *scope = host.removesuffix(ZONE_SUFFIX).split(".") if host.endswith(ZONE_SUFFIX) else (host,)
