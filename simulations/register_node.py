@@ -40,7 +40,6 @@ def _forbid_contradiction(process: RegisterNode) -> None:
 class RegisterNode(RaftHost):
     """A Raft node with registers. Clients use it through `subjects.interface`."""
 
-    machine_type: type[RaftMachine] = RaftMachine
     state_type: type[RegisterService] = RegisterService
 
     def __init__(
@@ -80,7 +79,7 @@ class RegisterNode(RaftHost):
 
     def _make_machine(self, loaded: LoadedLog, rng: RandomStream) -> RaftMachine:
         self.state = self.state_type(loaded.snapshot)
-        return self.machine_type(self.node, self.voters, loaded, self.tuning.raft, rng)
+        return RaftMachine(self.node, self.voters, loaded, self.tuning.raft, rng)
 
     def _digest(self) -> int:
         return self.registers.digest

@@ -3,6 +3,31 @@
 `step(event, now)` returns effects. The machine has no clock, randomness or I/O of its own, and payloads are opaque to
 it. Section numbers in comments refer to the thesis.
 
+Where to change what. `machine` builds the parts and routes each event and message to one of them. They share
+`state` (term, role and log) and `outbox` (this step's messages and responses). Each part's docstring says what it owns,
+reads and changes. A part calls only parts that are listed before it.
+
+- `election_timer`: when to campaign, and the backoff.
+- `peers`: whom the leader replicates to, who responds, and heartbeat rounds.
+- `follower`: storing the leader's entries.
+- `forwarding`: proposals and reads on a node that is not the leader.
+- `divergence`: telling two histories apart.
+- `snapshots`: compaction, and sending and receiving snapshots.
+- `replication`: sending entries, and the commit rule.
+- `reads`: ReadIndex on the leader.
+- `leadership_transfer`: handing over to another voter.
+- `proposals`: accepting or rejecting proposals on the leader.
+- `roles`: every change of term, vote, role, leader or epoch.
+- `transaction`: the order of effects, and the rollback after a failed save.
+- `membership`: adding, promoting and removing nodes.
+- `leadership`: taking office, and stepping down without a quorum.
+- `rollback_recovery`: the survey after a start.
+- `election`: campaigning and voting.
+- `feed_catchup`: committed entries from nodes other than the leader.
+
+A new event or message needs its type in `events` or `messages`, a handler in its part and a case in `machine`. State
+that lasts only while the node leads needs a reset in the machine's `on_step_down`.
+
 Roles. A *follower* accepts entries from a leader. A voter whose randomized election timeout expires becomes a
 *pre-candidate* and checks whether it could win (§9.6). With a quorum of pre-votes it becomes a *candidate* in a new
 term and requests votes (§3.4); with a quorum of votes it becomes the *leader*. A sole voter does all of this in its
@@ -30,7 +55,7 @@ Rules.
   removes itself steps down when the removal commits (§4.2.2).
 - If a change cannot commit because of an undetected failure, the leader that made it reverts it as soon as a quorum of
   the previous membership responds. The leader of two voters continues alone if the other is silent, since no quorum
-  excludes the leader (`MembershipChanges._fall_back`; not in the thesis).
+  excludes the leader (`MembershipChanges.fall_back`; not in the thesis).
 - To transfer leadership, the leader stops accepting proposals, catches one voter up and sends it TimeoutNow (§3.10).
 - A peer whose next entry is no longer in memory is sent the snapshot, one acknowledged chunk at a time. An interrupted
   transfer resumes; a different snapshot restarts from the beginning (§5.3).
@@ -104,11 +129,11 @@ from consensus.raft.events import (
     TransferRequested,
 )
 from consensus.raft.machine import RaftMachine
-from consensus.raft.machine_base import Role
 from consensus.raft.messages import MESSAGE_BYTES_MAX, Message, decode_message, encode_message
 from consensus.raft.peer_progress import PeerProgress, PeerState
 from consensus.raft.quorum_recovery import LogPosition, blank_write, epoch_number, next_epoch, recovery_write
 from consensus.raft.request_ids_and_rejections import ProposalId, ReadId, RejectReason
+from consensus.raft.state import Role
 
 __all__ = [
     "MESSAGE_BYTES_MAX",
@@ -127,7 +152,6 @@ __all__ = [
     "Message",
     "MessageReceived",
     "MessagesReceived",
-    "Noted",
     "Outranked",
     "PeerProgress",
     "PeerState",

@@ -76,3 +76,7 @@ class RaftConfig(msgspec.Struct, frozen=True, kw_only=True):
         largest = max(self.payload_bytes_max, self.append_bytes_max, self.snapshot_chunk_bytes)
         if largest + _OVERHEAD_BYTES_MAX > MESSAGE_BYTES_MAX:
             raise ValueError(f"{largest} bytes plus overhead do not fit into a message of {MESSAGE_BYTES_MAX} bytes")
+
+    def patience_s(self, stall_s: float) -> float:
+        """Return how long a node that has stalled for `stall_s` excuses the silence of its peers."""
+        return min(2 * self.election_timeout_s + self.stall_factor * stall_s, self.stall_s_max)

@@ -3,18 +3,17 @@
 from typing import Final, assert_never
 
 from consensus.log_store_interface import Entry, EntryKind, Membership, encode_membership
-from consensus.raft.effects import Accepted
 from consensus.raft.events import AddLearner, MembershipChange, MembershipProposed, Promote, Remove
+from consensus.raft.leadership_transfer import LeadershipTransfer
 from consensus.raft.messages import TimeoutNow
-from consensus.raft.peer_progress import PeerProgress, Progress
-from consensus.raft.proposals import Proposals, Rejection
+from consensus.raft.outbox import Outbox
+from consensus.raft.peers import Peers
 from consensus.raft.quorum import quorum_size
-from consensus.raft.request_ids_and_rejections import RejectReason
+from consensus.raft.request_ids_and_rejections import Rejection, RejectReason
+from consensus.raft.roles import Roles
+from consensus.raft.state import RaftState
 from orca.model.ids import LogIndex, NodeId
-from orca.model.units import Instant
 
-DEPARTURE_TIMEOUTS: Final = 10
-"""Number of election timeouts for which the leader tries to notify a removed member."""
 PAIR: Final = 2
 """The group size at which every voter is needed for a quorum."""
 
@@ -54,46 +53,59 @@ def _format_membership(membership: Membership) -> str:
     return f"voters are {', '.join(membership.voters)}; learners are {learners}"
 
 
-class MembershipChanges(Proposals):
-    """The machine layer that changes the membership."""
+class MembershipChanges:
+    """Decides on the leader whether the membership may change, and appends the change.
 
-    def _on_membership_proposed(self, event: MembershipProposed) -> None:
+    Owns nothing. Reads the role, the commit index and the peers' progress. Changes the log and, through `Peers`, the
+    table of peers. Cancels a `LeadershipTransfer` when it falls back, and steps down through `Roles` when removed.
+    """
+
+    def __init__(
+        self, state: RaftState, outbox: Outbox, peers: Peers, transfer: LeadershipTransfer, roles: Roles
+    ) -> None:
+        self._state = state
+        self._outbox = outbox
+        self._peers = peers
+        self._transfer = transfer
+        self._roles = roles
+
+    def on_membership_proposed(self, event: MembershipProposed) -> None:
+        """Append the change, or reject it."""
         refusal = self._check_membership_change(event.change)
-        after = apply_membership_change(self.membership, event.change)
-        if refusal is None and isinstance(after, str):
-            refusal = Rejection(RejectReason.REFUSED, after)
-        if refusal is not None or isinstance(after, str):
-            assert refusal is not None
-            self._reject(event.proposal_id, refusal)
-            return
-        index = self._append_membership(after)
-        self._answers.append(Accepted(proposal_id=event.proposal_id, term=self.term, index=index))
-        self._accepted_here[event.proposal_id] = None
+        after = apply_membership_change(self._state.log.membership, event.change)
+        if refusal is not None:
+            self._outbox.reject(event.proposal_id, refusal)
+        elif isinstance(after, str):
+            self._outbox.reject(event.proposal_id, Rejection(RejectReason.REFUSED, after))
+        else:
+            index = self.append_membership(after)
+            self._outbox.accept(event.proposal_id, self._state.term, index)
 
-    def _append_membership(self, membership: Membership) -> LogIndex:
+    def append_membership(self, membership: Membership) -> LogIndex:
         """Append a membership entry, which takes effect immediately (§4.1)."""
-        index = LogIndex(self.last_index + 1)
+        index = LogIndex(self._state.log.last_index + 1)
         payload = encode_membership(membership)
-        self._append_own([Entry(term=self.term, index=index, payload=payload, kind=EntryKind.MEMBERSHIP)])
-        self._sync_peers()
+        self._state.append_own([Entry(term=self._state.term, index=index, payload=payload, kind=EntryKind.MEMBERSHIP)])
+        self._peers.sync()
         return index
 
     def _check_membership_change(self, change: MembershipChange) -> Rejection | None:
         """Return why `change` cannot start now, if it cannot."""
-        if not self.is_leader:
+        state = self._state
+        if not state.is_leader:
             return Rejection(RejectReason.NOT_LEADER)
-        if self._transfer_to is not None:
-            return Rejection(RejectReason.BUSY, f"leadership is being transferred to {self._transfer_to}")
-        if not self._has_committed_own:
+        if self._transfer.target is not None:
+            return Rejection(RejectReason.BUSY, f"leadership is being transferred to {self._transfer.target}")
+        if not state.has_committed_own:
             # Otherwise changes by this leader and its predecessor could overlap and form two disjoint majorities
             # (Ongaro on raft-dev, 2015, correcting §4.1).
             return Rejection(RejectReason.BUSY, "no entry of this term is committed yet; try again shortly")
-        if self._log.membership_index > self._commit_index:
-            detail = f"the membership change at index {self._log.membership_index} is not committed yet"
+        if state.log.membership_index > state.commit_index:
+            detail = f"the membership change at index {state.log.membership_index} is not committed yet"
             return Rejection(RejectReason.BUSY, detail)
-        if isinstance(change, Promote) and change.node in self.membership.learners:
+        if isinstance(change, Promote) and change.node in state.log.membership.learners:
             return self._check_caught_up(change.node)
-        if isinstance(change, Remove) and change.node in self.membership.voters:
+        if isinstance(change, Remove) and change.node in state.log.membership.voters:
             return self._check_remaining_quorum(change.node)
         return None
 
@@ -102,15 +114,28 @@ class MembershipChanges(Proposals):
 
         The thesis leaves this to the operator. etcd also rejects it (`strict-reconfig-check`).
         """
-        rest = [voter for voter in self.membership.voters if voter != node]
-        oldest = self._now - self.config.election_timeout_s
-        heard = [voter for voter in rest if voter == self.node or self._progress[voter].contact_at >= oldest]
+        state = self._state
+        rest = [voter for voter in state.log.membership.voters if voter != node]
+        oldest = state.now - state.config.election_timeout_s
+        heard = [voter for voter in rest if voter == state.node or self._peers.progress[voter].contact_at >= oldest]
         if not rest or len(heard) >= quorum_size(len(rest)):
             return None
         detail = f"removing {node} would lose quorum: only {len(heard)} of {len(rest)} remaining voters respond"
         return Rejection(RejectReason.BUSY, detail)
 
-    def _fall_back(self) -> bool:
+    def _check_caught_up(self, learner: NodeId) -> Rejection | None:
+        """Reject a promotion if waiting for the learner could take longer than an election (§4.2.1)."""
+        progress = self._peers.progress[learner]
+        if self._peers.has_caught_up(progress):
+            return None
+        took = progress.catch_up.last_round_s
+        detail = (
+            f"{learner} has not caught up: it has entry {progress.match_index} of {self._state.log.last_index}; "
+            f"{progress.catch_up.rounds} rounds, the last " + ("unfinished" if took is None else f"took {took:.2f} s")
+        )
+        return Rejection(RejectReason.BUSY, detail)
+
+    def fall_back(self) -> bool:
         """Fall back to a membership whose quorum responds; return whether there is one.
 
         One voter failing just after a change starts could otherwise leave the group without a leader for good. The
@@ -118,114 +143,30 @@ class MembershipChanges(Proposals):
         quorums. That cannot happen here. Either the committed membership is restored, so only two are in use and they
         differ by one node, or all in use have at most two voters and this node is in each of their quorums.
         """
-        if not self._has_committed_own:
+        state = self._state
+        if not state.has_committed_own:
             return False  # as for any change; see `_check_membership_change`
-        in_use = self._log.memberships_since(self._commit_index)
+        in_use = state.log.memberships_since(state.commit_index)
         group = in_use[0]
-        if all(len(one.voters) <= PAIR and self.node in one.voters for one in in_use):
-            others = tuple(one for one in self.membership.members if one != self.node)
-            group = Membership(voters=(self.node,), learners=tuple(sorted(others)))
-        if not self._has_quorum_contact(group):
+        if all(len(one.voters) <= PAIR and state.node in one.voters for one in in_use):
+            others = tuple(one for one in state.log.membership.members if one != state.node)
+            group = Membership(voters=(state.node,), learners=tuple(sorted(others)))
+        if not self._peers.has_quorum_contact(group):
             return False
-        silent = ", ".join(one for one in self.membership.voters if one not in group.voters)
+        silent = ", ".join(one for one in state.log.membership.voters if one not in group.voters)
         back = f"{silent} is not responding" if silent else "no quorum responded without the node being removed"
-        self._note(f"falling back to voters {', '.join(group.voters)}: {back}")
-        self._transfer_to = None
-        self._append_membership(group)
+        self._outbox.note(f"falling back to voters {', '.join(group.voters)}: {back}")
+        self._transfer.cancel()
+        self.append_membership(group)
         return True
 
-    def _check_caught_up(self, learner: NodeId) -> Rejection | None:
-        """Reject a promotion if waiting for the learner could take longer than an election (§4.2.1)."""
-        progress = self._progress[learner]
-        if self._has_caught_up(progress):
-            return None
-        took = progress.catch_up.last_round_s
-        detail = (
-            f"{learner} has not caught up: it has entry {progress.match_index} of {self.last_index}; "
-            f"{progress.catch_up.rounds} rounds, the last " + ("unfinished" if took is None else f"took {took:.2f} s")
-        )
-        return Rejection(RejectReason.BUSY, detail)
-
-    def _has_caught_up(self, progress: Progress) -> bool:
-        limit_s = self.config.election_timeout_s
-        is_here = progress.contact_at >= self._now - limit_s
-        return is_here and progress.catch_up.is_done(limit_s, self._now)
-
-    # The leader's peers.
-
-    def _sync_peers(self) -> None:
-        """Replicate to the members of the latest membership as soon as it is appended (§4.1).
-
-        A removed member is kept for a while, until it learns of its removal and so will not campaign.
-        """
-        members = self.membership.members
-        for peer in members:
-            if peer != self.node and peer not in self._progress:
-                # Start at the last entry; a peer that lacks earlier ones rejects the append.
-                self._progress[peer] = Progress(self.last_index, self.last_index, self._now)
-        for peer, progress in self._progress.items():
-            if peer in members:
-                progress.departs_at = None
-            elif progress.departs_at is None:
-                progress.departs_at = self._departure()
-        if self._progress and self._heartbeat_at == float("inf"):
-            self._heartbeat_at = Instant(self._now + self.config.heartbeat_s)
-
-    def _notify_removed(self, sender: NodeId) -> None:
-        """Replicate to a non-member that requests votes, so that it learns of its removal from the log."""
-        if sender not in self.membership.members and sender not in self._progress:
-            progress = Progress(self.last_index, self.last_index, self._now)
-            progress.departs_at = self._departure()
-            self._progress[sender] = progress
-            self._sync_peers()
-
-    def _departure(self) -> Instant:
-        return Instant(self._now + DEPARTURE_TIMEOUTS * self.config.election_timeout_s)
-
-    def _forget_departed(self) -> None:
-        """Stop replicating to removed members that know of their removal or have timed out."""
-        for peer in list(self._progress):
-            progress = self._progress[peer]
-            knows = progress.knows_commit(self._log.membership_index)
-            if progress.departs_at is not None and (knows or self._now >= progress.departs_at):
-                del self._progress[peer]
-
-    def _leave_when_removed(self) -> None:
+    def leave_when_removed(self) -> None:
         """Step down once this leader's own removal is committed (§4.2.2)."""
-        if self.is_voter or self._log.membership_index > self._commit_index:
+        state = self._state
+        if state.is_voter or state.log.membership_index > state.commit_index:
             return
-        self._note("stepping down: no longer a voter")
-        heir = self._best_transferee()
+        self._outbox.note("stepping down: no longer a voter")
+        heir = self._peers.best_transferee()
         if heir is not None:
-            self._send_late(heir, TimeoutNow(term=self.term, epoch=self.epoch))
-        self._become_follower(self.term, None)
-
-    def _best_transferee(self) -> NodeId | None:
-        """Return the recently active voter with the longest matching log; ties go to the lowest ID."""
-        oldest = self._now - self.config.election_timeout_s
-        heirs = [
-            (-progress.match_index, peer)
-            for peer, progress in self._progress.items()
-            if peer in self.membership.voters and progress.contact_at >= oldest
-        ]
-        return min(heirs)[1] if heirs else None
-
-    def _lead(self) -> None:
-        super()._lead()
-        self._leave_when_removed()
-
-    def progress(self) -> tuple[PeerProgress, ...]:
-        """Return the replication progress of each peer, sorted; empty unless this node is the leader."""
-        return tuple(
-            PeerProgress(
-                node=peer,
-                is_voter=peer in self.membership.voters,
-                match_index=one.match_index,
-                next_index=one.next_index,
-                state=one.state,
-                lag=self.last_index - one.match_index,
-                contact_at=one.contact_at,
-                has_caught_up=self._has_caught_up(one),
-            )
-            for peer, one in sorted(self._progress.items())
-        )
+            self._outbox.send_late(heir, TimeoutNow(term=state.term, epoch=state.epoch))
+        self._roles.become_follower(state.term, None)

@@ -43,7 +43,3 @@ class VoteTally:
         if votes.count(True) >= needed:
             return VoteResult.WON
         return VoteResult.LOST if len(votes) - votes.count(False) < needed else VoteResult.PENDING
-
-    def granted(self) -> list[NodeId]:
-        """Return the voters that granted their vote."""
-        return [voter for voter, vote in self._votes.items() if vote]

@@ -24,9 +24,7 @@ grown group then contacts it, its log has diverged, and it is *outranked* as aft
 
 from typing import Final
 
-from consensus.raft.effects import Outranked
-from consensus.raft.election import Elections
-from consensus.raft.machine_base import NO_TIMER
+from consensus.raft.election_timer import ElectionTimer
 from consensus.raft.messages import (
     AppendEntries,
     AppendReply,
@@ -43,8 +41,13 @@ from consensus.raft.messages import (
     RestartQuery,
     VoteReply,
 )
-from consensus.raft.peer_progress import Progress
+from consensus.raft.outbox import Outbox
+from consensus.raft.peers import Peers
 from consensus.raft.restart_survey import LogEnd, RestartSurvey
+from consensus.raft.roles import Roles
+from consensus.raft.state import NO_TIMER, RaftState
+from consensus.raft.transaction import Transaction
+from orca.clock_rng_ids import Rng
 from orca.model.ids import LogIndex, NodeId, Term
 from orca.model.units import Instant
 
@@ -54,122 +57,162 @@ _QUERY_TERM: Final = Term(0)
 """The term of a PreVote that carries a query."""
 
 
-class RollbackRecovery(Elections):
-    """The machine layer that keeps a node from acting on promises that it has forgotten."""
+class RollbackRecovery:
+    """Keeps a node from acting on promises that it has forgotten, and tells restarted peers of theirs.
 
-    @property
-    def is_recovering(self) -> bool:
-        """Whether this node has yet to confirm that its log has everything that it promised."""
-        return self._survey is not None
+    Owns `survey_at`, when the query is next due, and the record of promises. Reads the term, the log and whether the
+    `Transaction` has saved them. Changes the survey, the role through `Roles`, and a restarted peer's record through
+    `Peers`. Expires the election timer of a sole voter that has recovered.
+    """
+
+    def __init__(
+        self,
+        state: RaftState,
+        outbox: Outbox,
+        timer: ElectionTimer,
+        peers: Peers,
+        roles: Roles,
+        transaction: Transaction,
+        rng: Rng,
+    ) -> None:
+        self._state = state
+        self._outbox = outbox
+        self._timer = timer
+        self._peers = peers
+        self._roles = roles
+        self._transaction = transaction
+        self._rng = rng
+        self.survey_at = NO_TIMER
+        self.reported_commit_index = LogIndex(0)
+        self._abstains_through = Term(0)
+        self._sole_voter_since: Term | None = None
+        # The highest (term, index) that each peer has shown to be on its disk.
+        self._promises: dict[NodeId, tuple[Term, LogIndex]] = {}
+        self._rolled_back_peers: dict[NodeId, LogIndex] = {}
 
     @property
     def is_surveying(self) -> bool:
         """Whether this node is waiting for the responses of its peers."""
-        return self._survey is not None and not self._survey.is_complete and not self._is_dormant(self._survey)
+        survey = self._state.survey
+        return survey is not None and not survey.is_complete and not self._is_dormant(survey)
 
     @property
-    def reported_commit_index(self) -> LogIndex:
-        """The highest commit index that a peer reported after this node started."""
-        return self._reported_commit_index
+    def must_abstain(self) -> bool:
+        """Whether this node may have voted in the current term, and forgotten it."""
+        return self._state.term <= self._abstains_through
+
+    @property
+    def log_end_for_voting(self) -> LogEnd:
+        """The end of the log that a candidate must match: this node's, or a later one that it may have had."""
+        survey = self._state.survey
+        return self._log_end if survey is None else max(self._log_end, survey.log_end)
 
     def rolled_back(self) -> list[NodeId]:
         """Return the nodes, possibly including this one, that are known to have lost data and have not caught up."""
-        own = [self.node] if self._survey is not None and self._survey.is_rolled_back else []
+        own = [self._state.node] if self._state.survey is not None and self._state.survey.is_rolled_back else []
         return [*own, *self._rolled_back_peers]
 
     # The restarted node.
 
-    def _on_restarted(self, nodes: tuple[NodeId, ...]) -> None:
-        self._become_follower(self.term, None)
-        query = RestartQuery(query_id=int(self._rng.random() * 2**53), term=self.term, last_index=self.last_index)
-        self._sole_voter_since = self.term if self._is_sole_voter else None
-        observers = [node for node in nodes if node != self.node] if self.membership.voters == (self.node,) else []
-        if observers or self.membership.voters != (self.node,):
-            self._survey = RestartSurvey(self.node, query, tuple(observers[:OBSERVERS_MAX]))
-            self._survey_at = self._now
+    def on_restarted(self, nodes: tuple[NodeId, ...]) -> None:
+        """Start a survey, unless this node is the only voter and knows of no other node."""
+        state = self._state
+        self._roles.become_follower(state.term, None)
+        query = RestartQuery(query_id=int(self._rng.random() * 2**53), term=state.term, last_index=state.log.last_index)
+        self._sole_voter_since = state.term if self._is_sole_voter else None
+        is_alone = state.log.membership.voters == (state.node,)
+        observers = [node for node in nodes if node != state.node] if is_alone else []
+        if observers or not is_alone:
+            state.survey = RestartSurvey(state.node, query, tuple(observers[:OBSERVERS_MAX]))
+            self.survey_at = state.now
 
     @property
     def _is_sole_voter(self) -> bool:
-        return all(group.voters == (self.node,) for group in self._log.memberships_since(self._commit_index))
+        state = self._state
+        return all(group.voters == (state.node,) for group in state.log.memberships_since(state.commit_index))
 
     def _is_dormant(self, survey: RestartSurvey) -> bool:
         """A node outside the group asks only once the group contacts it, so that large clusters spare their voters."""
-        is_member = any(self.node in group.members for group in self._log.memberships_since(self._commit_index))
+        state = self._state
+        is_member = any(state.node in group.members for group in state.log.memberships_since(state.commit_index))
         return not is_member and not survey.has_contacts
 
-    def _advance_survey(self) -> None:
+    def advance_survey(self) -> None:
         """Run at the end of each step: repeat the query when it is due, and move on to the next phase."""
+        state = self._state
         if self._sole_voter_since is not None and not self._is_sole_voter:
             self._sole_voter_since = None
-        survey = self._survey
-        if survey is None or self._is_outranked or self._is_passive or self._is_dormant(survey):
-            self._survey_at = NO_TIMER
+        survey = state.survey
+        if survey is None or state.is_outranked or state.is_passive or self._is_dormant(survey):
+            self.survey_at = NO_TIMER
             return
-        missing = [] if survey.is_complete else survey.evaluate(self._log_end, self.membership.voters, self._now)
-        if survey.term > self.term:
-            self._become_follower(survey.term, None)
+        missing = [] if survey.is_complete else survey.evaluate(self._log_end, state.log.membership.voters, state.now)
+        self._roles.reach_term(survey.term)
         self._abstains_through = max(self._abstains_through, survey.term)
+        needed_index = self.reported_commit_index
+        has_caught_up = survey.is_complete and self._log_end >= survey.log_end and state.log.last_index >= needed_index
         # Only saved state ends the recovery, because this step may yet be rolled back.
-        is_saved = (
-            self._hard_state == self._mark.hard_state and self._log.saved_index(self._mark.log) == self.last_index
-        )
-        needed_index = self._reported_commit_index
-        has_caught_up = survey.is_complete and self._log_end >= survey.log_end and self.last_index >= needed_index
-        if is_saved and self._restored is None and (has_caught_up or self._may_trust_disk(survey)):
+        if self._transaction.is_saved and (has_caught_up or self._may_trust_disk(survey)):
             self._end_survey(survey)
-        elif self._now >= self._survey_at or self._survey_at == NO_TIMER:
-            self._survey_at = Instant(self._now + self.config.heartbeat_s)
+        elif state.now >= self.survey_at or self.survey_at == NO_TIMER:
+            self.survey_at = Instant(state.now + state.config.heartbeat_s)
             for peer in missing:
                 self._send_query(peer, survey)
 
     def _may_trust_disk(self, survey: RestartSurvey) -> bool:
+        state = self._state
         since = survey.quorum_responded_at
-        return not survey.is_rolled_back and since is not None and self._now >= since + self.config.restart_wait_s
+        return not survey.is_rolled_back and since is not None and state.now >= since + state.config.restart_wait_s
 
     def _end_survey(self, survey: RestartSurvey) -> None:
+        state = self._state
         if survey.is_rolled_back:
-            self._note(f"caught up to entry {self.last_index} after the data directory was rolled back")
-        self._survey, self._survey_at = None, NO_TIMER
-        if self.membership.voters == (self.node,) and self._may_campaign:
-            self._elect_at = self._now
+            self._outbox.note(f"caught up to entry {state.log.last_index} after the data directory was rolled back")
+        state.survey = None
+        self.survey_at = NO_TIMER
+        if state.log.membership.voters == (state.node,) and state.may_campaign:
+            self._timer.expire()
 
     def _send_query(self, peer: NodeId, survey: RestartSurvey) -> None:
+        state = self._state
         nothing = LogIndex(0)
-        query = PreVote(term=_QUERY_TERM, epoch=self.epoch, last_index=nothing, last_term=Term(0), restart=survey.query)
-        self._send_early(peer, query)
+        query = PreVote(
+            term=_QUERY_TERM, epoch=state.epoch, last_index=nothing, last_term=Term(0), restart=survey.query
+        )
+        self._outbox.send_early(peer, query)
 
     def _on_survey_reply(self, sender: NodeId, message: PreVoteReply) -> None:
-        survey, report = self._survey, message.report
+        survey, report = self._state.survey, message.report
         if survey is None or survey.is_complete or report is None or report.query_id != survey.query.query_id:
             return
         was_known = survey.is_rolled_back
         survey.record(sender, message.term, report)
-        self._reported_commit_index = max(self._reported_commit_index, survey.commit_index)
+        self.reported_commit_index = max(self.reported_commit_index, survey.commit_index)
         if survey.is_rolled_back and not was_known:
             self._note_rollback(sender)
 
     def _note_rollback(self, observer: NodeId) -> None:
-        self._note(
+        self._outbox.note(
             f"the data directory was rolled back: it lacks data that {observer} saw this node store; "
             "this node rejoins the quorum once it has heard from the other voters and caught up"
         )
 
-    def _handle_recovery(self, sender: NodeId, message: Message) -> bool:
+    def intercept(self, sender: NodeId, message: Message) -> bool:
         """Handle queries and their responses. Return whether `message` is consumed or must be ignored."""
         if isinstance(message, PreVote) and message.restart is not None:
             self._on_query(sender, message.restart)
             return True
-        if isinstance(message, PreVoteReply) and (message.report is not None or self._survey is not None):
+        if isinstance(message, PreVoteReply) and (message.report is not None or self._state.survey is not None):
             if message.for_term == _QUERY_TERM:
                 self._on_survey_reply(sender, message)
             return True
         self._remember_promise(sender, message)
         if self._shows_divergence(message):
-            self._outrank(self.epoch)
+            self._roles.outrank(self._state.epoch)
             return True
         if isinstance(message, Heartbeat) and self._shows_rollback(message):
             self._on_rollback_shown(sender, message)
-        survey = self._survey
+        survey = self._state.survey
         if survey is None:
             return False
         if survey.is_complete or isinstance(message, ForwardReply | ForwardReadReply):
@@ -180,10 +223,10 @@ class RollbackRecovery(Elections):
             survey.deferred = (sender, message)
         return True
 
-    def _take_deferred(self) -> tuple[NodeId, AppendEntries] | None:
+    def take_deferred(self) -> tuple[NodeId, AppendEntries] | None:
         """Return the append that arrived during the survey, once it may be handled."""
-        survey = self._survey
-        if survey is None or not survey.is_complete or self._restored is not None:
+        survey = self._state.survey
+        if survey is None or not survey.is_complete or self._outbox.restored is not None:
             return None
         deferred, survey.deferred = survey.deferred, None
         return deferred
@@ -191,40 +234,32 @@ class RollbackRecovery(Elections):
     def _shows_divergence(self, message: Message) -> bool:
         """No other node can have won a later term, unless this node has forgotten that the group grew."""
         since = self._sole_voter_since
-        if since is None or self._survey is not None or not self._is_sole_voter:
+        if since is None or self._state.survey is not None or not self._is_sole_voter:
             return False
         return isinstance(message, AppendEntries | Heartbeat | InstallSnapshot) and message.term > since
 
-    def _outrank(self, epoch: int) -> None:
-        """Stop participating, because the group of `epoch` has superseded this log."""
-        self._become_follower(self.term, None)
-        self._is_outranked = True
-        self._elect_at = NO_TIMER
-        self._outranked.append(Outranked(epoch=epoch))
+    def on_contradicted(self, source_commit_index: LogIndex) -> None:
+        """Stop participating, because the group's only voter has another history, up to `source_commit_index`."""
+        self.reported_commit_index = source_commit_index
+        self._roles.outrank(self._state.epoch)
 
     def _on_rollback_shown(self, leader: NodeId, message: Heartbeat) -> None:
-        if self.node not in self.rolled_back():
+        state = self._state
+        if state.node not in self.rolled_back():
             self._note_rollback(leader)
-        if self._survey is None or self._survey.is_complete:
-            self._on_restarted((leader,))
-        assert self._survey is not None, "a node that has a leader has a peer to ask"
-        self._survey.is_rolled_back = True
-        self._reported_commit_index = max(self._reported_commit_index, message.commit_index)
+        if state.survey is None or state.survey.is_complete:
+            self.on_restarted((leader,))
+        assert state.survey is not None, "a node that has a leader has a peer to ask"
+        state.survey.is_rolled_back = True
+        self.reported_commit_index = max(self.reported_commit_index, message.commit_index)
 
     def _shows_rollback(self, message: Heartbeat) -> bool:
         """A heartbeat's commit index never exceeds what this node has acknowledged to that leader."""
-        return message.term >= self.term and message.commit_index > self.last_index
-
-    def _is_up_to_date(self, message: PreVote | RequestVote) -> bool:
-        is_behind = self._survey is not None and (message.last_term, message.last_index) < self._survey.log_end
-        return not is_behind and super()._is_up_to_date(message)
-
-    def _may_vote_for(self, candidate: NodeId) -> bool:
-        return self.term > self._abstains_through and super()._may_vote_for(candidate)
+        return message.term >= self._state.term and message.commit_index > self._state.log.last_index
 
     @property
     def _log_end(self) -> LogEnd:
-        return LogEnd(self._log.last_term, self.last_index)
+        return LogEnd(self._state.log.last_term, self._state.log.last_index)
 
     # Its peers.
 
@@ -244,36 +279,31 @@ class RollbackRecovery(Elections):
         self._promises[sender] = max(promise, self._promises.get(sender, promise))
 
     def _on_query(self, sender: NodeId, query: RestartQuery) -> None:
+        state = self._state
         stored = (query.term, query.last_index)
         has_forgotten = self._promises.get(sender, stored) > stored
         if has_forgotten:
-            self._rolled_back_peers[sender] = self._commit_index
-        if sender in self._progress:
-            self._forget_progress(sender)
-        elif self.is_leader:
-            self._notify_removed(sender)
+            self._rolled_back_peers[sender] = state.commit_index
+        if sender in self._peers.progress:
+            self._peers.forget_progress(sender)
+        elif state.is_leader:
+            self._peers.notify_removed(sender)
         # The uncommitted entries of a non-voter count for nothing, and may never reach the sender.
-        last_index = self.last_index if self.is_voter or self.is_leader else self._commit_index
+        last_index = state.log.last_index if state.is_voter or state.is_leader else state.commit_index
         report = LogReport(
             query_id=query.query_id,
             last_index=last_index,
-            last_term=self._log.term_at(last_index) or Term(0),
-            commit_index=self._commit_index,
-            voters=self.membership.voters,
-            is_leader=self.is_leader,
+            last_term=state.log.term_at(last_index) or Term(0),
+            commit_index=state.commit_index,
+            voters=state.log.membership.voters,
+            is_leader=state.is_leader,
             has_forgotten=has_forgotten,
         )
-        reply = PreVoteReply(term=self.term, epoch=self.epoch, for_term=_QUERY_TERM, is_granted=False, report=report)
-        self._send_late(sender, reply)
+        reply = PreVoteReply(term=state.term, epoch=state.epoch, for_term=_QUERY_TERM, is_granted=False, report=report)
+        self._outbox.send_late(sender, reply)
 
-    def _forget_progress(self, peer: NodeId) -> None:
-        """Probe the peer's log again, so that nothing that it acknowledged earlier counts towards a commit."""
-        before = self._progress[peer]
-        progress = self._progress[peer] = Progress(self.last_index, self.last_index, self._now)
-        progress.contact_at, progress.departs_at = before.contact_at, before.departs_at
-
-    def _lead(self) -> None:
-        super()._lead()
+    def forget_recovered_peers(self) -> None:
+        """Stop reporting the peers that have caught up with this leader, or have left."""
         for peer, needed in list(self._rolled_back_peers.items()):
-            if peer not in self._progress or self._progress[peer].match_index >= needed:
+            if peer not in self._peers.progress or self._peers.progress[peer].match_index >= needed:
                 del self._rolled_back_peers[peer]

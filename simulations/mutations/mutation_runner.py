@@ -1,17 +1,17 @@
 """Run mutations and report which checker catches each, and after how many seeds."""
 
 from collections.abc import Callable, Iterable, Sequence
-from typing import Any, Final
+from typing import Final
 
 import msgspec
 
-from consensus.raft import RaftMachine
+from node.cluster.replication.voter_policy import VoterPolicy
 from simulations.mutations import failover as failover_bugs
 from simulations.mutations import gossip as members
 from simulations.mutations import nodes, voter_selection
 from simulations.mutations import postgres as postgres_bugs
+from simulations.mutations import raft as raft_bugs
 from simulations.mutations import volumes as volume_bugs
-from simulations.mutations.raft import MACHINES
 from simulations.mutations.raft_driver_and_disk import HOSTS
 from simulations.register_node import RegisterNode
 from simulations.scenarios import failover, gossip, postgres, raft, services, volumes
@@ -54,10 +54,20 @@ def _first_line(thing: type) -> str:
     return (thing.__doc__ or "").partition("\n")[0]
 
 
-def _raft_mutation(machine: type[RaftMachine]) -> Mutation:
-    return _host_mutation(
-        type(machine.__name__, (RegisterNode,), {"machine_type": machine, "__doc__": machine.__doc__})
-    )
+def _raft_mutation(part: type, plans: Iterable[str], run_sound: Callable[[int, str], Report]) -> Mutation:
+    def run(seed: int, plan: str) -> Report:
+        with raft_bugs.injected(part):
+            return run_sound(seed, plan)
+
+    return Mutation(name=part.__name__, what=_first_line(part), plans=tuple(plans), run=run, run_sound=run_sound)
+
+
+def _run_raft(seed: int, plan: str) -> Report:
+    return raft.run(seed, _RAFT[plan])
+
+
+def _run_subgroup(seed: int, _plan: str) -> Report:
+    return subgroup.run(seed)
 
 
 def _host_mutation(process: type[RegisterNode]) -> Mutation:
@@ -66,7 +76,7 @@ def _host_mutation(process: type[RegisterNode]) -> Mutation:
         what=_first_line(process),
         plans=tuple(_RAFT),
         run=lambda seed, plan: raft.run(seed, _RAFT[plan], process_type=process),
-        run_sound=lambda seed, plan: raft.run(seed, _RAFT[plan]),
+        run_sound=_run_raft,
     )
 
 
@@ -102,21 +112,21 @@ def _run_volumes(seed: int, plan: str) -> Report:
     return volumes.run(seed, plan=_VOLUMES[plan])
 
 
-def _voter_mutation(bug: type, **types: Any) -> Mutation:
+def _voter_mutation(bug: type[VoterPolicy]) -> Mutation:
     return Mutation(
         name=bug.__name__,
         what=_first_line(bug),
         plans=(subgroup.NAME,),
-        run=lambda seed, _plan: subgroup.SubgroupChaos(seed, **types).run(),
-        run_sound=lambda seed, _plan: subgroup.run(seed),
+        run=lambda seed, _plan: subgroup.SubgroupChaos(seed, seating_type=bug).run(),
+        run_sound=_run_subgroup,
     )
 
 
 MUTATIONS: Final[tuple[Mutation, ...]] = (
-    *map(_raft_mutation, MACHINES),
+    *(_raft_mutation(part, _RAFT, _run_raft) for part in raft_bugs.PARTS),
     *map(_host_mutation, HOSTS),
-    *(_voter_mutation(bug, seating_type=bug) for bug in voter_selection.POLICIES),
-    *(_voter_mutation(bug, process_type=bug) for bug in voter_selection.PROCESSES),
+    *map(_voter_mutation, voter_selection.POLICIES),
+    *(_raft_mutation(part, (subgroup.NAME,), _run_subgroup) for part in voter_selection.RAFT_PARTS),
     *map(_gossip_mutation, members.BUGS),
     *(_node_mutation(bug, _SERVICES, _run_services) for bug in nodes.BUGS),
     *(_node_mutation(bug, _VOLUMES, _run_volumes) for bug in volume_bugs.BUGS),

@@ -1,38 +1,56 @@
-"""Raft mutations: the real machine with one rule broken."""
+"""Raft mutations: parts of the real machine with one rule broken.
 
-from typing import Any
+The machine looks up its parts by name, so a mutation replaces the name of the part that it subclasses.
+"""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Any, Final, override
+
+from msgspec.structs import replace
 
 from consensus.log_store_interface import Entry, HardState, LoadedLog, Membership
-from consensus.raft import MembershipChange, RaftMachine
-from consensus.raft.machine_base import NO_TIMER
+from consensus.raft import MembershipChange, machine
+from consensus.raft.election import Elections
+from consensus.raft.follower import Follower
+from consensus.raft.membership import MembershipChanges
 from consensus.raft.messages import AppendEntries, Heartbeat, PreVote, RequestVote
-from consensus.raft.proposals import Rejection
+from consensus.raft.peers import Peers
 from consensus.raft.quorum import VoteTally, quorum_size
+from consensus.raft.reads import Reads
+from consensus.raft.replication import Replication
+from consensus.raft.request_ids_and_rejections import Rejection
+from consensus.raft.rollback_recovery import RollbackRecovery
+from consensus.raft.snapshots import Snapshots
+from consensus.raft.state import RaftState, StateMark
+from consensus.raft.transaction import Transaction
 from orca.model.ids import LogIndex, NodeId, Term
 
-# Each docstring describes the bug. The classes only override methods that the real machine calls.
 
-
-class CommitsOldTerms(RaftMachine):
+class CommitsOldTerms(Replication):
     """Commits entries of earlier terms by counting replicas (thesis, figure 3.7)."""
 
+    @override
     def _may_commit(self, index: LogIndex) -> bool:
         return index > 0
 
 
-class VotesTwice(RaftMachine):
+class VotesTwice(Elections):
     """Votes for several candidates in one term."""
 
+    @override
     def _may_vote_for(self, candidate: NodeId) -> bool:
-        return self._leader is None
+        return self._state.leader is None
 
-    def _on_request_vote(self, sender: NodeId, message: RequestVote) -> None:
-        if message.term == self.term and not self.is_leader and self._hard_state.voted_for != self.node:
-            self._hard_state = HardState(term=self.term, voted_for=None, epoch=self.epoch)
-        super()._on_request_vote(sender, message)
+    @override
+    def on_request_vote(self, sender: NodeId, message: RequestVote) -> None:
+        state = self._state
+        if message.term == state.term and not state.is_leader and state.hard_state.voted_for != state.node:
+            state.hard_state = HardState(term=state.term, voted_for=None, epoch=state.epoch)
+        super().on_request_vote(sender, message)
 
 
-class ForgetsVoteAtRestart(RaftMachine):
+class ForgetsVoteAtRestart(RaftState):
     """Forgets its vote on restart."""
 
     def __init__(self, node: NodeId, voters: frozenset[NodeId], loaded: LoadedLog, *rest: Any) -> None:
@@ -43,7 +61,7 @@ class ForgetsVoteAtRestart(RaftMachine):
         super().__init__(node, voters, forgetful, *rest)
 
 
-class ForgetsTermAtRestart(RaftMachine):
+class ForgetsTermAtRestart(RaftState):
     """Restarts in the term of its last log entry."""
 
     def __init__(self, node: NodeId, voters: frozenset[NodeId], loaded: LoadedLog, *rest: Any) -> None:
@@ -57,179 +75,191 @@ class ForgetsTermAtRestart(RaftMachine):
         super().__init__(node, voters, forgetful, *rest)
 
 
-class IgnoresLogs(RaftMachine):
+class IgnoresLogs(Elections):
     """Votes for a candidate whose log is behind its own."""
 
+    @override
     def _is_up_to_date(self, message: PreVote | RequestVote) -> bool:
         return True
 
 
-class WinsWithMinority(RaftMachine):
+class WinsWithMinority(Elections):
     """Becomes leader with one vote too few."""
 
+    @override
     def _begin_tally(self) -> None:
-        others = [voter for voter in self.membership.voters if voter != self.node]
-        self._tally = VoteTally([self.node, *others[: max(0, len(others) - 2)]])
-        self._tally.record(self.node, is_granted=True)
+        node = self._state.node
+        others = [voter for voter in self._state.log.membership.voters if voter != node]
+        self._tally = VoteTally([node, *others[: max(0, len(others) - 2)]])
+        self._tally.record(node, is_granted=True)
 
 
-class TruncatesWithoutConflict(RaftMachine):
+class TruncatesWithoutConflict(Follower):
     """Truncates the log after every append, even a stale one, as PySyncObj does."""
 
-    def _store(self, entries: tuple[Entry, ...]) -> None:
-        if entries and entries[0].index <= self.last_index and entries[0].index > self._commit_index:
-            self._log.truncate(entries[0].index)
-            self._log.append(entries)
+    @override
+    def store(self, entries: tuple[Entry, ...]) -> None:
+        log = self._state.log
+        if entries and self._state.commit_index < entries[0].index <= log.last_index:
+            log.truncate(entries[0].index)
+            log.append(entries)
         else:
-            super()._store(entries)
+            super().store(entries)
 
 
-class SkipsLogMatching(RaftMachine):
+class SkipsLogMatching(Follower):
     """Appends entries although the preceding entry does not match the leader's."""
 
-    def _on_append_entries(self, sender: NodeId, message: AppendEntries) -> None:
-        prev_term = self._log.term_at(message.prev_index)
-        if prev_term is not None and prev_term != message.prev_term and message.prev_index > self._commit_index:
-            prev_term_here = AppendEntries(
-                term=message.term,
-                epoch=message.epoch,
-                prev_index=message.prev_index,
-                prev_term=prev_term,
-                entries=message.entries,
-                commit_index=message.commit_index,
-            )
-            if all(entry.term >= prev_term for entry in message.entries):
-                super()._on_append_entries(sender, prev_term_here)
-                return
-        super()._on_append_entries(sender, message)
+    @override
+    def on_append_entries(self, sender: NodeId, message: AppendEntries) -> None:
+        prev_term = self._state.log.term_at(message.prev_index)
+        is_uncommitted = message.prev_index > self._state.commit_index
+        if prev_term is not None and is_uncommitted and all(entry.term >= prev_term for entry in message.entries):
+            message = replace(message, prev_term=prev_term)
+        super().on_append_entries(sender, message)
 
 
-class BelievesCommitIndex(RaftMachine):
+class BelievesCommitIndex(Follower):
     """Commits its whole log up to the leader's commit index, whether or not it matches."""
 
-    def _on_append_entries(self, sender: NodeId, message: AppendEntries) -> None:
-        super()._on_append_entries(sender, message)
-        self._commit_to(min(message.commit_index, self.last_index))
+    @override
+    def on_append_entries(self, sender: NodeId, message: AppendEntries) -> None:
+        super().on_append_entries(sender, message)
+        self._state.commit_to(min(message.commit_index, self._state.log.last_index))
 
 
-class TellsCommitTooFar(RaftMachine):
+class TellsCommitTooFar(Peers):
     """Sends the commit index in heartbeats to followers whose logs may diverge."""
 
-    def _send_heartbeats(self) -> None:
-        self._round += 1
-        for peer in self._progress:
-            message = Heartbeat(term=self.term, epoch=self.epoch, commit_index=self._commit_index, round=self._round)
-            self._send_early(peer, message)
+    @override
+    def send_heartbeats(self) -> None:
+        state = self._state
+        self.round += 1
+        for peer in self.progress:
+            message = Heartbeat(term=state.term, epoch=state.epoch, commit_index=state.commit_index, round=self.round)
+            self.send(peer, message)
 
 
-class CountsUnsavedEntries(RaftMachine):
+class CountsUnsavedEntries(Replication):
     """Counts its own entries toward a quorum before they are on disk."""
 
-    def _lead(self) -> None:
-        if self._advance_commit(self.last_index):
+    @override
+    def replicate(self, saved_index: LogIndex) -> None:
+        if self._advance_commit(self._state.log.last_index):
             self._announce_commit(is_saved=True)
-        super()._lead()
+        super().replicate(saved_index)
 
 
-class CountsLearners(RaftMachine):
+class CountsLearners(Replication):
     """Counts learners toward a quorum."""
 
+    @override
     def _advance_commit(self, own_index: LogIndex) -> bool:
-        members = self.membership
+        state = self._state
+        group = state.log.membership
         stored = sorted(
-            (own_index if one == self.node else self._progress[one].match_index for one in members.members),
+            (own_index if node == state.node else self._peers.progress[node].match_index for node in group.members),
             reverse=True,
         )
-        reached = stored[quorum_size(len(members.voters)) - 1]
-        if reached > self._commit_index and self._may_commit(reached):
-            self._commit_index = reached
+        reached = stored[quorum_size(len(group.voters)) - 1]
+        if reached > state.commit_index and self._may_commit(reached):
+            state.commit_index = reached
             return True
         return False
 
 
-class ReadsWithoutQuorum(RaftMachine):
+class ReadsWithoutQuorum(Reads):
     """Serves reads without confirming that it is still the leader."""
 
+    @override
     def _quorum_round(self) -> int:
-        return self._round
+        return self._peers.round
 
 
-class ReadsBeforeOwnCommit(RaftMachine):
+class ReadsBeforeOwnCommit(Reads):
     """Serves reads before committing an entry of its own term."""
 
+    @override
     def _begin_read_round(self) -> None:
-        if self._reads.has_waiting:
-            self._send_heartbeats()
-            self._reads.begin_round(self._round, self._commit_index)
+        if self._queue.has_waiting:
+            self._peers.send_heartbeats()
+            self._queue.begin_round(self._peers.round, self._state.commit_index)
 
 
-class ChangesTwiceAtOnce(RaftMachine):
+class ChangesTwiceAtOnce(MembershipChanges):
     """Starts a membership change while another is in progress."""
 
+    @override
     def _check_membership_change(self, change: MembershipChange) -> Rejection | None:
         refusal = super()._check_membership_change(change)
         is_wait = refusal is not None and ("not committed" in refusal.detail or "is committed yet" in refusal.detail)
         return None if is_wait else refusal
 
 
-class ReusesIndexes(RaftMachine):
+class ReusesIndexes(Transaction):
     """Stays leader after a failed write and reuses the indexes for other entries."""
 
-    def _on_save_failed(self, detail: str) -> None:
-        undo = self._undo
-        if undo is None or not self.is_leader or undo.mark.leader != self.node:
-            super()._on_save_failed(detail)
+    @override
+    def _settle_role(self, mark: StateMark, *, has_sent: bool) -> None:
+        state = self._state
+        if not state.is_leader or mark.leader != state.node:
+            super()._settle_role(mark, has_sent=has_sent)
             return
-        progress, heartbeat_at = self._progress, self._heartbeat_at
-        super()._on_save_failed(detail)
-        self._role, self._leader, self._progress = undo.mark.role, self.node, progress
-        self._heartbeat_at, self._elect_at = heartbeat_at, NO_TIMER
-        for one in progress.values():
-            one.match_index = min(one.match_index, self.last_index)
-            one.probe(LogIndex(min(one.next_index, self.last_index + 1)))
+        state.uncommitted_bytes = mark.uncommitted_bytes
+        last_index = state.log.last_index
+        for progress in self._peers.progress.values():
+            progress.match_index = min(progress.match_index, last_index)
+            progress.probe(LogIndex(min(progress.next_index, last_index + 1)))
 
 
-class CampaignsInSameTerm(RaftMachine):
+class CampaignsInSameTerm(Elections):
     """Campaigns again in the same term after losing an election."""
 
+    @override
     def _campaign(self, *, is_transfer: bool) -> None:
-        if self._hard_state.voted_for is not None and self.term > 0:
-            self._hard_state = HardState(term=Term(self.term - 1), voted_for=None, epoch=self.epoch)
+        state = self._state
+        if state.hard_state.voted_for is not None and state.term > 0:
+            state.hard_state = HardState(term=Term(state.term - 1), voted_for=None, epoch=state.epoch)
         super()._campaign(is_transfer=is_transfer)
 
 
-class RefusesSnapshotTail(RaftMachine):
+class RefusesSnapshotTail(Snapshots):
     """Acknowledges a snapshot after its first chunk."""
 
+    @override
     def _request_next_chunk(self, sender: NodeId, last_index: LogIndex) -> None:
-        self._acknowledge(sender, last_index)
+        self._outbox.acknowledge(sender, last_index)
 
 
-class DecidesAlone(RaftMachine):
+class DecidesAlone(MembershipChanges):
     """Continues alone after losing quorum, regardless of the number of voters."""
 
-    def _fall_back(self) -> bool:
-        others = tuple(one for one in self.membership.members if one != self.node)
-        self._append_membership(Membership(voters=(self.node,), learners=others))
+    @override
+    def fall_back(self) -> bool:
+        node = self._state.node
+        others = tuple(member for member in self._state.log.membership.members if member != node)
+        self.append_membership(Membership(voters=(node,), learners=others))
         return True
 
 
-class TrustsRestoredDisk(RaftMachine):
+class TrustsRestoredDisk(RollbackRecovery):
     """Votes and acknowledges right after a start, although its disk may have been rolled back."""
 
-    def _on_restarted(self, nodes: tuple[NodeId, ...]) -> None:
-        if self._leader is not None:  # a heartbeat has shown the loss
-            super()._on_restarted(nodes)
+    @override
+    def on_restarted(self, nodes: tuple[NodeId, ...]) -> None:
+        if self._state.leader is not None:  # a heartbeat has shown the loss
+            super().on_restarted(nodes)
 
 
-class KeepsStaleProgress(RaftMachine):
+class KeepsStaleProgress(Peers):
     """Relies on what a follower acknowledged before its disk was rolled back."""
 
-    def _forget_progress(self, peer: NodeId) -> None:
+    @override
+    def forget_progress(self, peer: NodeId) -> None:
         pass
 
 
-MACHINES: tuple[type[RaftMachine], ...] = (
+PARTS: Final[tuple[type, ...]] = (
     CommitsOldTerms,
     VotesTwice,
     ForgetsVoteAtRestart,
@@ -252,3 +282,15 @@ MACHINES: tuple[type[RaftMachine], ...] = (
     TrustsRestoredDisk,
     KeepsStaleProgress,
 )
+
+
+@contextmanager
+def injected(part: type) -> Iterator[None]:
+    """Build every machine within the context with `part` in place of its base class."""
+    (sound,) = part.__bases__
+    assert getattr(machine, sound.__name__) is sound, f"{sound.__name__} is not a part of the machine"
+    setattr(machine, sound.__name__, part)
+    try:
+        yield
+    finally:
+        setattr(machine, sound.__name__, sound)

@@ -1,14 +1,13 @@
 """Voter selection mutations: the leader's policy, or the Raft machine under it, with one rule broken."""
 
-from typing import Any, ClassVar, Final
+from typing import Any, ClassVar, Final, override
 
 import msgspec
 
-from consensus.raft import RaftMachine
+from consensus.raft.membership import MembershipChanges
 from consensus.subgroup import Peer
 from node.cluster.replication.voter_policy import VoterPolicy
 from orca.model.ids import NodeId
-from simulations.register_node import RegisterNode
 
 
 class _Blind(VoterPolicy):
@@ -46,16 +45,13 @@ class NeedsEverybody(VoterPolicy):
         """Do nothing."""
 
 
-class _Stubborn(RaftMachine):
-    def _fall_back(self) -> bool:
+class TakesNothingBack(MembershipChanges):
+    """Stays in a two-voter group whose new voter has just died."""
+
+    @override
+    def fall_back(self) -> bool:
         return False
 
 
-class TakesNothingBack(RegisterNode):
-    """Stays in a two-voter group whose new voter has just died."""
-
-    machine_type = _Stubborn
-
-
 POLICIES: Final[tuple[type[VoterPolicy], ...]] = (KeepsTheDead, IgnoresZones, SeatsWorkers, NeedsEverybody)
-PROCESSES: Final[tuple[type[RegisterNode], ...]] = (TakesNothingBack,)
+RAFT_PARTS: Final[tuple[type, ...]] = (TakesNothingBack,)

@@ -29,7 +29,7 @@ HEALED_WITHIN_S: Final = 30.0
 
 
 class RaftChaos:
-    """One run of the Raft scenario. Mutations are injected through `process_type`."""
+    """One run of the Raft scenario. Mutations of the driver are injected through `process_type`."""
 
     def __init__(
         self,

@@ -34,9 +34,7 @@ _VOTERS_MIN: Final = 3
 class RestoredVoterChaos(RaftChaos):
     """One run of the scenario. `forced` counts the quorums that leaders have forced."""
 
-    def __init__(
-        self, seed: int, trace: Callable[[str], None] | None = None, process_type: type[RegisterNode] = RegisterNode
-    ) -> None:
+    def __init__(self, seed: int, trace: Callable[[str], None] | None = None) -> None:
         chance = World(seed).random_stream("images mood")
         amounts = {name: 0.0 if name in _OFF else amount for name, amount in draw_faults(chance).amounts.items()}
         plan = Plan(
@@ -48,7 +46,7 @@ class RestoredVoterChaos(RaftChaos):
         )
         self._raft_checkers = [ElectionSafety(), LogMatching(), LeaderCompleteness(), StateMachineSafety()]
         self._breaches: list[str] = []
-        super().__init__(seed, plan, process_type=process_type, trace=trace)
+        super().__init__(seed, plan, trace=trace)
         self._rng = self.world.random_stream("images")
         self._voters = list(self.processes.values())
         self._images: dict[NodeId, list[LoadedLog]] = {node: [LoadedLog()] for node in self.processes}

@@ -62,7 +62,7 @@ def subgroup_faults(chance: RandomStream) -> FaultMix:
 
 
 class SubgroupChaos(RaftChaos):
-    """One run of the voter selection scenario. Mutations are injected through the type arguments."""
+    """One run of the voter selection scenario. Mutations of the policy are injected through `seating_type`."""
 
     def __init__(
         self,
@@ -70,12 +70,11 @@ class SubgroupChaos(RaftChaos):
         trace: Callable[[str], None] | None = None,
         *,
         seating_type: type[VoterPolicy] = VoterPolicy,
-        process_type: type[RegisterNode] = RegisterNode,
     ) -> None:
         chance = World(seed).random_stream("subgroup mood")
         plan = Plan(name=NAME, voters=1, learners=0, clients=1, chaos_s=40.0, mood=subgroup_faults(chance))
         self._hand_over = HandOver()
-        super().__init__(seed, plan, process_type=process_type, trace=trace)
+        super().__init__(seed, plan, trace=trace)
         self._rng = self.world.random_stream("subgroup")
         self._seating_type = seating_type
         self._size = self._rng.pick((3, 3, 4, 5, 7, 8))

@@ -4,20 +4,16 @@ import os
 
 import pytest
 
-from consensus.raft import RaftMachine
-from simulations.register_node import RegisterNode
+from consensus.raft.divergence import DivergenceChecks
+from simulations.mutations.raft import injected
 from simulations.scenarios.restored_voter import RestoredVoterChaos
 
 
-class IgnoresOutlines(RaftMachine):
+class IgnoresOutlines(DivergenceChecks):
     """Takes entries of the same index and term to be the same."""
 
-    def _handle_outline(self, sender, message):
+    def intercept(self, sender, message):
         return False
-
-
-class Trusting(RegisterNode):
-    machine_type = IgnoresOutlines
 
 
 @pytest.mark.medium
@@ -31,5 +27,6 @@ def test_every_seed_comes_to_one_history():
 
 @pytest.mark.long
 def test_merged_histories_are_detected():
-    runs = (RestoredVoterChaos(seed, process_type=Trusting).run() for seed in range(1, 41))
-    assert "one history" in (violation.checker for report in runs for violation in report.violations)
+    runs = (RestoredVoterChaos(seed).run() for seed in range(1, 41))
+    with injected(IgnoresOutlines):
+        assert "one history" in (violation.checker for report in runs for violation in report.violations)

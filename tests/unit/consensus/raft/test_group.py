@@ -76,9 +76,9 @@ def test_dead_follower_keeps_leader_buffers_within_their_windows() -> None:
         group.settle()
         if group[leader].tail_entries > 500:
             group.compact(leader)
-        progress = group[leader]._progress[NodeId(away)]
+        progress = group[leader]._peers.progress[NodeId(away)]
         assert progress.inflight_appends <= 4
-    assert len(group[leader]._log._tail) <= 700
+    assert len(group[leader]._state.log._tail) <= 700
     group.restart(away)
     group.run(2)
     assert group[away].applied_index == group[leader].applied_index

@@ -80,7 +80,7 @@ def test_follower_replaces_what_conflicts_and_nothing_else(
     """§3.5, steps 3 and 4."""
     bench = Bench(*own, term=3)
     effects = bench.hear(B, append(3, after, *terms))
-    assert [bench.machine._log.term_at(LogIndex(index + 1)) for index in range(len(kept))] == list(kept)
+    assert [bench.machine.term_of(LogIndex(index + 1)) for index in range(len(kept))] == list(kept)
     assert bench.machine.last_index == len(kept)
     (reply,) = sent(effects)
     assert reply == AppendReply(term=Term(3), epoch=0, is_accepted=True, index=LogIndex(after[0] + len(terms)))
@@ -120,7 +120,7 @@ def test_committed_entry_is_never_removed() -> None:
     reply = sent(bench.hear(B, append(1, (0, 0), 1)))
     assert reply == [AppendReply(term=Term(1), epoch=0, is_accepted=True, index=LogIndex(2))]
     with pytest.raises(AssertionError, match=r"conflict.*committed up to 2"):
-        bench.machine._remove_conflict(LogIndex(2))
+        bench.machine._follower._remove_conflict(LogIndex(2))
 
 
 @pytest.mark.parametrize(
