@@ -3,6 +3,7 @@
 import random
 
 import pytest
+from msgspec.structs import replace
 
 from consensus.log_store_interface import Entry, HardState, LoadedLog, Snapshot, SnapshotMeta
 from consensus.raft import MessageReceived, RaftConfig, RaftMachine, SnapshotTaken, Tick, collect_write
@@ -117,3 +118,21 @@ def test_leader_is_contradicted_by_commits_that_it_lacks_unless_they_are_of_a_la
     bench.stored(B, 2)
     effects = bench.step(OutlineLearned(node=C, epoch=0, outline=outline_of(other)))
     assert (Contradicted(node=C) in effects) is is_contradiction
+
+
+@pytest.mark.parametrize(
+    ("voters", "other_voter_count", "is_contradiction"),
+    [((A,), 3, False), ((A,), 2, False), ((A,), 1, True), ((A, B), 3, True)],
+)
+def test_restored_founder_does_not_outrank_the_group_that_has_grown_since(voters, other_voter_count, is_contradiction):
+    bench = Bench(1, voters=voters)
+    if B in voters:
+        bench.lead()
+        bench.stored(B, 2)
+    other = replace(outline_of("1 1a 1b"), voter_count=other_voter_count)
+    assert bench.machine.is_leader
+    assert bench.machine.is_contradicted_by(other), "the logs differ in every case; only the voters decide"
+
+    effects = bench.step(OutlineLearned(node=C, epoch=0, outline=other))
+    assert (Contradicted(node=C) in effects) is is_contradiction
+    assert bench.machine.contradicted_by == (C if is_contradiction else None)
