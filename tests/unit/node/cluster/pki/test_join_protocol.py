@@ -213,19 +213,22 @@ async def test_name_that_is_taken_is_rejected() -> None:
     assert "`orca nodes rm founder`" in message
 
 
-async def test_ten_thousand_wrong_tokens_never_reach_the_log_and_a_right_one_from_elsewhere_gets_in() -> None:
+async def test_ten_wrong_tokens_throttle_their_address_and_a_right_one_from_elsewhere_gets_in() -> None:
     member = Member()
     token = member.make_token()
     wrong = order(JoinToken(fingerprint=token.fingerprint, id=token.id, secret="a" * 26))
-    for _ in range(30):
-        with pytest.raises(ExceptionGroup):
-            await join(member, wrong, address="10.6.6.6")
-    assert member.join_server.attempts.failures == 10, "after ten nothing is looked at any more"
-    for _ in range(10_000):
-        assert member.join_server.attempts.wait_s("10.6.6.6", member.clock.now()) > 0
+    for _ in range(10):
+        await refused(member, wrong, ForbiddenError, address="10.6.6.6")
+
+    # The right token gets the same response as a wrong one, so further guesses reveal nothing.
+    for attempt in (wrong, order(token)):
+        assert "too many invalid join tokens" in await refused(member, attempt, NotAvailableError, address="10.6.6.6")
+    assert member.join_server.attempts.failures == 10, "a throttled token was checked"
     assert not member.replica.proposed
-    assert "too many invalid join tokens" in await refused(member, wrong, NotAvailableError, address="10.6.6.6")
-    await join(member, order(token), address="10.0.0.9")
+
+    newcomer = order(token)
+    await join(member, newcomer, address="10.0.0.9")
+    assert newcomer.keys.node in member.state.nodes
 
 
 async def test_joiner_that_dies_before_the_response_rejoins_as_the_same_node() -> None:
