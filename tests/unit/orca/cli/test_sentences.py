@@ -1,10 +1,11 @@
 """The shell tells sentences from commands."""
 
-from contextlib import suppress
+import re
 
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from orca.cli.sentences import is_sentence
 from orca.errors import InvalidRequestError
@@ -102,10 +103,29 @@ def test_words_may_be_names_until_a_node_has_responded():
     assert question_of("stop blog wiki", ClusterCache()) is None
 
 
+@given(st.text("ab '\">?-&\\\n\0", max_size=20), st.sampled_from(["stop ", "is ", "alerts ", "watch ", "service ", ""]))
+@example("a 'b > \"a", "is ")
+def test_line_that_is_taken_for_a_sentence_parses_and_runs_only_ask(text, start):
+    line = start + text
+    question = question_of(line)
+    if question is not None:
+        whole = line.strip().replace("\\\n", " ")
+        assert parse(question) == (Pipeline(("ask", "--", whole)),)
+
+
 @given(
-    st.text("ab '\"|>#?-&\\\n\0", max_size=20), st.sampled_from(["stop ", "is ", "alerts ", "watch ", "service ", ""])
+    st.sampled_from(["what's wrong", "is latency > 1s", 'why does web say "a | b # c"']),
+    # No apostrophes: inside a word they open a quote in a command, but not in a question.
+    st.text("ab \"|>#-&\\\n\0", max_size=20),
 )
-def test_line_that_is_taken_for_a_sentence_runs_only_ask_first(text, start):
-    with suppress(InvalidRequestError):
-        question = question_of(start + text)
-        assert question is None or parse(question)[0].command[0] == "ask"
+@example("what's wrong", "a 'b")
+@example("what's wrong", "a > b && a")
+def test_filters_of_a_sentence_are_parsed_or_rejected_like_those_of_a_command(sentence, filters):
+    question = question_of(f"{sentence} | {filters}")
+    try:
+        first, *others = parse(f"status | {filters}")
+    except InvalidRequestError as error:
+        with pytest.raises(InvalidRequestError, match=re.escape(error.message)):
+            parse(question)
+    else:
+        assert parse(question) == (replace(first, command=("ask", "--", sentence)), *others)
