@@ -25,7 +25,7 @@ from orca.model.ids import LogIndex, NodeId
 class DivergenceChecks:
     """Compares this node's log with those of its peers.
 
-    Owns `contradicted_by`. Reads the term, the role and the log. Changes nothing else.
+    Owns `contradicted_by`, a node of another history. Reads the term, the role and the log. Changes nothing else.
     """
 
     def __init__(self, state: RaftState, outbox: Outbox) -> None:

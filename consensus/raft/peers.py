@@ -133,7 +133,7 @@ class Peers:
 
     def quorum_contact_at(self, group: Membership) -> Instant:
         """Return the latest time since which a quorum of `group` has responded."""
-        return reached_by_quorum([self._contact_at(voter) for voter in group.voters])
+        return Instant(reached_by_quorum([self._contact_at(voter) for voter in group.voters]))
 
     def _contact_at(self, voter: NodeId) -> Instant:
         if voter == self._state.node:
