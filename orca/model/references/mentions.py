@@ -33,7 +33,6 @@ _HOST_VARIABLE: Final = re.compile("host|addr|server|upstream|backend|endpoint|b
 _FULL_NAME: Final = re.compile(rf"(?<![\w.-]){_HOST}{re.escape(ZONE_SUFFIX)}(?![\w-]|\.\w)", re.IGNORECASE)
 _CIPHERTEXT: Final = re.compile(r"\x00[^\x00]*\x00")
 """A stored spec has one in the place of each credential."""
-"""Only a URL in which no part of a credential can be taken for the host."""
 _CLIENT_LIBRARIES: Final = (
     (re.compile(r"psycopg|asyncpg|\bPG::|postgres", re.IGNORECASE), 5432, "postgres"),
     (re.compile(r"redis", re.IGNORECASE), 6379, "redis"),
