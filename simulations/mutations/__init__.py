@@ -15,18 +15,18 @@ CommitsOldTerms                 18  elections  leader completeness
 VotesTwice                       1  elections  promises
 ForgetsVoteAtRestart             8  elections  promises
 ForgetsTermAtRestart             1  elections  promises
-IgnoresLogs                      1  elections  leader completeness
+IgnoresLogs                      1  changes    leader completeness
 WinsWithMinority                 1  raft       election safety
 CampaignsInSameTerm              1  raft       promises
 TruncatesWithoutConflict        42  raft       promises
-SkipsLogMatching                 1  elections  log matching
+SkipsLogMatching                 1  raft       log matching
 BelievesCommitIndex              1  reads      state machine safety
 TellsCommitTooFar               30  raft       progress
-CountsUnsavedEntries             8  raft       state machine safety
+CountsUnsavedEntries             7  raft       progress
 CountsLearners                   1  reads      leader completeness
 ReadsWithoutQuorum              30  reads      linearizability
 ReadsBeforeOwnCommit            18  elections  linearizability
-ChangesTwiceAtOnce              12  changes    leader completeness
+ChangesTwiceAtOnce               7  changes    state machine safety
 ReusesIndexes                    1  raft       invariants
 RefusesSnapshotTail              1  raft       promises
 DecidesAlone                     3  raft       leader completeness
