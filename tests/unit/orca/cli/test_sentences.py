@@ -116,7 +116,7 @@ def test_line_that_is_taken_for_a_sentence_parses_and_runs_only_ask(text, start)
 @given(
     st.sampled_from(["what's wrong", "is latency > 1s", 'why does web say "a | b # c"']),
     # No apostrophes: inside a word they open a quote in a command, but not in a question.
-    st.text("ab \"|>#-&\\\n\0", max_size=20),
+    st.text('ab "|>#-&\\\n\0', max_size=20),
 )
 @example("what's wrong", "a 'b")
 @example("what's wrong", "a > b && a")
