@@ -29,7 +29,7 @@ class Nemesis:
         self._processes = processes
         self._mood = mood
         self._rng = world.random_stream("nemesis")
-        self._is_over = False
+        self.is_over = False
 
     def start(self) -> None:
         """Set the network conditions and start injecting faults."""
@@ -65,7 +65,7 @@ class Nemesis:
 
     def stop(self) -> None:
         """Heal the network, disks and clocks, and restart every node that is not permanently dead."""
-        self._is_over = True
+        self.is_over = True
         self._network.heal()
         self._network.conditions = Conditions()
         for process in self._processes.values():
@@ -78,7 +78,7 @@ class Nemesis:
 
     def _repeat(self, mean_s: float, action: Callable[[], None]) -> None:
         def again() -> None:
-            if not self._is_over:
+            if not self.is_over:
                 action()
                 self._world.after(self._rng.pause_s(mean_s), again)
 
@@ -107,6 +107,11 @@ class Nemesis:
         ways = [(a, b) for a in side for b in others] + [(b, a) for a in side for b in others]
         self.done["partition"] += bool(ways)
         self._cut_for(ways, self._rng.uniform(0.5, 5))
+
+    def isolate(self, node: NodeId, pause_s: float) -> None:
+        """Cut `node` off from all others, including the messages that are on their way."""
+        others = [name for name in self._processes if name != node]
+        self._cut_for([(node, other) for other in others] + [(other, node) for other in others], pause_s)
 
     def _one_way(self) -> None:
         """Drop one node's inbound or outbound traffic, with one peer or all."""
@@ -177,7 +182,7 @@ class Nemesis:
             leader.transfer(to)
 
     def _restart_later(self, process: RegisterNode) -> None:
-        if self._is_over:
+        if self.is_over:
             self._world.after(0.1, lambda: self._start(process))
         else:
             self._world.after(self._rng.pause_s(_RESTART_S), lambda: self._start(process))

@@ -11,9 +11,9 @@ the same seed passes without the bug. The command prints this table: the seeds n
 ===========================  =====  =========  =====================
 bug                          seeds  plan       found by
 ===========================  =====  =========  =====================
-CommitsOldTerms                 18  elections  leader completeness
+CommitsOldTerms                  5  ambush     leader completeness
 VotesTwice                       1  elections  promises
-ForgetsVoteAtRestart             8  elections  promises
+ForgetsVoteAtRestart            10  ambush     promises
 ForgetsTermAtRestart             1  elections  promises
 IgnoresLogs                      1  changes    leader completeness
 WinsWithMinority                 1  raft       election safety
@@ -41,7 +41,7 @@ SnapshotSaysLess                 1  raft       state machine safety
 AppliesTwice                     1  raft       linearizability
 CarriesOutRetries                1  raft       durability
 KeepsStateOnRestore              1  raft       state machine safety
-SaysNoToUnknown                115  elections  linearizability
+SaysNoToUnknown                 12  elections  linearizability
 AnswersAnyEntry                  1  raft       durability
 SnapshotForgets                  1  raft       durability
 KeepsTheDead                     1  subgroup   seats

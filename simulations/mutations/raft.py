@@ -50,15 +50,21 @@ class VotesTwice(Elections):
         super().on_request_vote(sender, message)
 
 
-class ForgetsVoteAtRestart(RaftState):
-    """Forgets its vote on restart."""
+class ForgetsVoteAtRestart(RollbackRecovery):
+    """Forgets its vote on restart.
 
-    def __init__(self, node: NodeId, voters: frozenset[NodeId], loaded: LoadedLog, *rest: Any) -> None:
-        kept = loaded.hard_state
-        forgetful = LoadedLog(
-            hard_state=HardState(term=kept.term, epoch=kept.epoch), snapshot=loaded.snapshot, entries=loaded.entries
-        )
-        super().__init__(node, voters, forgetful, *rest)
+    A restarted node abstains in its term, which would hide the bug, so this one does not.
+    """
+
+    @override
+    def on_restarted(self, nodes: tuple[NodeId, ...]) -> None:
+        self._state.hard_state = replace(self._state.hard_state, voted_for=None)
+        super().on_restarted(nodes)
+
+    @property
+    @override
+    def must_abstain(self) -> bool:
+        return False
 
 
 class ForgetsTermAtRestart(RaftState):

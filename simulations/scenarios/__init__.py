@@ -1,6 +1,6 @@
 """Named scenarios and regression seeds.
 
-- `raft` injects all kinds of faults into a Raft group. `elections`, `changes` and `reads` each stress one area.
+- `raft` injects all kinds of faults into a Raft group. The other plans of `raft_fault_plans` each stress one area.
 - `subgroup` tests automatic voter selection while nodes join, leave and die.
 - `recovery` forces a new quorum after the old one is lost.
 - `images` restores voters from images of their disks at any time, which can leave the group with two histories.

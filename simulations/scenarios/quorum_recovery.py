@@ -238,6 +238,8 @@ class RecoveryChaos(RaftChaos):
         self.checkers = self._checkers_by_epoch[self._epoch] = self._make_checkers()
         chosen.on_crash = _do_nothing
         chosen.crash()
+        # A node that was restored waits for every voter without a limit, but now some of them may never return.
+        chosen.tuning.raft = self._config
         disk = chosen.disk.open()
         disk.write(recovery_write(chosen.node, term, position, self._epoch))
         self.world.note(f"{chosen.node} is to force a new quorum, epoch {self._epoch}")

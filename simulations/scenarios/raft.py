@@ -9,6 +9,7 @@ from simulations.checker_base import CheckerSet
 from simulations.checkers import durability, linearizable
 from simulations.checkers.persist_before_send import Persistence
 from simulations.checkers.raft import ElectionSafety, LeaderCompleteness, LogMatching, StateMachineSafety
+from simulations.election_ambush import ElectionAmbush
 from simulations.fault_selection import draw_faults
 from simulations.membership_changer import MembershipChanger
 from simulations.network import Network
@@ -45,10 +46,10 @@ class RaftChaos:
         self.faults = plan.mood or draw_faults(self.world.random_stream("mood"))
         self.network: Network[bytes] = Network(self.world)
         self.processes: dict[NodeId, RegisterNode] = {}
+        self._nemesis = Nemesis(self.world, self.network, self.processes, self.faults)
         self.checkers = self._make_checkers()
         self._process_type = process_type
         self._config = plan.config or draw_config(self.world.random_stream("config"))
-        self._nemesis = Nemesis(self.world, self.network, self.processes, self.faults)
         self._changer = MembershipChanger(self.world, self.processes, self.faults, self._make_empty)
         self._learners = plan.learners if plan.learners is not None else chance.pick((0, 0, 1, 2))
         voters = plan.voters or chance.pick((1, 2, 3, 3, 3, 4, 5, 5, 7))
@@ -71,6 +72,8 @@ class RaftChaos:
             StateMachineSafety(),
             Persistence(lambda node: self.processes[node].durable()),
         ]
+        if self.plan.has_ambush:
+            checkers.append(ElectionAmbush(self.world, self._nemesis, self.processes))
         return CheckerSet(self.world, checkers)
 
     def _tuning(self) -> Tuning:

@@ -19,6 +19,7 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
     chaos_s: float = 30.0
     mood: FaultMix | None = None
     config: RaftConfig | None = None
+    has_ambush: bool = False
 
 
 def draw_config(chance: RandomStream) -> RaftConfig:
@@ -56,6 +57,11 @@ ELECTIONS: Final = Plan(
 )
 """Leaders last a second or less and send one entry per message, so entries of many terms reach few nodes."""
 
+AMBUSH: Final = msgspec.structs.replace(
+    ELECTIONS, name="ambush", chaos_s=45.0, mood=only_faults(slow_network=0.03, partition=3.0), has_ambush=True
+)
+"""Faults follow votes, new leaders and their first commits; see `ElectionAmbush`."""
+
 CHANGES: Final = Plan(
     name="changes",
     learners=0,
@@ -83,4 +89,4 @@ RESTORES: Final = Plan(
 )
 """Voters return from earlier snapshots of their disks, while another voter lags or campaigns."""
 
-PLANS: Final = (CHAOS, ELECTIONS, CHANGES, READS, RESTORES)
+PLANS: Final = (CHAOS, ELECTIONS, AMBUSH, CHANGES, READS, RESTORES)

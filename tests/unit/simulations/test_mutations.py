@@ -30,6 +30,8 @@ def search(mutation, plan, first_seed):
 @pytest.mark.parametrize(
     ("name", "plan", "seed"),
     [
+        ("CommitsOldTerms", "ambush", 5),
+        ("ForgetsVoteAtRestart", "ambush", 10),
         ("IgnoresLogs", "elections", 1),
         ("WinsWithMinority", "raft", 1),
         ("TruncatesWithoutConflict", "raft", 42),

@@ -8,7 +8,7 @@ from consensus.raft import RaftConfig
 from simulations.__main__ import replay_command
 from simulations.fault_selection import only_faults
 from simulations.scenarios import raft
-from simulations.scenarios.raft_fault_plans import RESTORES, Plan
+from simulations.scenarios.raft_fault_plans import AMBUSH, RESTORES, Plan
 from simulations.scenarios.regression_seeds import PINNED, Pin
 from simulations.seed_runner import run_batch
 from tests.unit.simulations.determinism import digests_under_another_hash_seed
@@ -32,6 +32,13 @@ def test_restored_disks_lose_no_acknowledged_write(seed: int) -> None:
     report = raft.run(seed, RESTORES)
     assert report.violations == [], replay_command(report)
     assert report.effects["restore"]
+
+
+@pytest.mark.medium
+def test_faults_at_each_vote_and_first_commit_break_no_rule() -> None:
+    report = raft.run(1, AMBUSH)
+    assert report.violations == [], replay_command(report)
+    assert report.done
 
 
 @pytest.mark.parametrize("pin", PINNED, ids=lambda pin: str(pin.seed))

@@ -48,3 +48,8 @@ def test_recovery_from_the_wrong_survivor_is_detected() -> None:
 
 def test_same_seed_gives_the_same_run() -> None:
     assert quorum_recovery.run(3).digest == quorum_recovery.run(3).digest != quorum_recovery.run(4).digest
+
+
+def test_survivor_whose_disk_was_restored_earlier_can_be_recovered() -> None:
+    report = quorum_recovery.run(16)
+    assert (report.violations, bool(report.effects["restore"])) == ([], True)
