@@ -14,15 +14,7 @@ from msgspec.structs import replace
 
 from consensus.log_store_interface import Entry, EntryKind, LoadedLog, Snapshot
 from consensus.periodic_leader_tasks import LeaderTasks
-from consensus.raft import (
-    Effect,
-    Event,
-    ProposalId,
-    Proposed,
-    RaftConfig,
-    RaftMachine,
-    SnapshotTaken,
-)
+from consensus.raft import Effect, Event, ProposalId, Proposed, RaftConfig, RaftMachine, SnapshotTaken
 from consensus.scheduler.observed_state import ObservedState
 from consensus.scheduler.planner import AT_ONCE, Planner
 from consensus.state.apply import apply

@@ -2,11 +2,7 @@
 
 from collections.abc import Callable, Container, Iterable
 
-from consensus.postgres.failover import (
-    Reports,
-    primary_report,
-    standbys_see_commits,
-)
+from consensus.postgres.failover import Reports, primary_report, standbys_see_commits
 from consensus.postgres.group import GroupPhase, PostgresGroup
 from orca.model.ids import AllocationId, NodeId
 from orca.model.postgres import MemberFault

@@ -9,11 +9,7 @@ from consensus.scheduler.job_results import Statuses
 from consensus.scheduler.observed_state import ObservedState
 from consensus.scheduler.placement.capacity import NodeTable, build_node_table
 from consensus.scheduler.placement.colocation import Colocation
-from consensus.scheduler.placement.relocation_policy import (
-    NodeAvailabilityView,
-    ReachableStatuses,
-    unreachable_nodes,
-)
+from consensus.scheduler.placement.relocation_policy import NodeAvailabilityView, ReachableStatuses, unreachable_nodes
 from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.queries.volume_transfers import switching_volumes
 from orca.model.ids import NodeId, ServiceId

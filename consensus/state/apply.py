@@ -3,14 +3,7 @@
 from collections.abc import Callable
 from typing import Any, Final, get_args
 
-from consensus.state.cluster import (
-    REQUEST_CHANGES_KEPT,
-    REQUESTS_KEPT,
-    TRIM_BATCH,
-    ClusterState,
-    FrozenState,
-    Outcome,
-)
+from consensus.state.cluster import REQUEST_CHANGES_KEPT, REQUESTS_KEPT, TRIM_BATCH, ClusterState, FrozenState, Outcome
 from consensus.state.commands import (
     AdmitNode,
     AlertCommand,

@@ -6,12 +6,7 @@ import msgspec
 
 from gossip.effects import LogMessage, MessageLevel
 from gossip.events import Tick
-from gossip.facts.config import (
-    KEY_BYTES_MAX,
-    VALUE_BYTES_MAX,
-    VERSION_MAX,
-    FactsConfig,
-)
+from gossip.facts.config import KEY_BYTES_MAX, VALUE_BYTES_MAX, VERSION_MAX, FactsConfig
 from gossip.facts.effects import Fact, FactLearned, FactsEffect, IncarnationRaised
 from gossip.facts.events import (
     FactRemoved,

@@ -10,10 +10,7 @@ from node.core.state.proposer import Log
 from node.store.event_log import EventLog
 from orca.model.alerts.custom_rules import CUSTOM_RULE_PREFIX
 from orca.model.events import NodeEvent
-from orca.model.ids import (
-    AllocationId,
-    ServiceId,
-)
+from orca.model.ids import AllocationId, ServiceId
 from orca.model.monitoring.views import EventsReply
 
 

@@ -24,10 +24,7 @@ from node.network.backend_selection import (
 from node.network.forwarding_table import Container, Inherited, RemoteContainer, ServiceRoute, Table
 from node.network.held_projects import holds_replies, project_hold
 from node.network.replica_addresses import LocalAddresses, RemoteAddresses, is_reusable
-from node.network.service_addresses import (
-    AddressBook,
-    range_of,
-)
+from node.network.service_addresses import AddressBook, range_of
 from node.network.subnet_plan import tunnel_address
 from node.runtime.network_attachment_types import Attachment
 from orca.model.failover.settings import WriteHold

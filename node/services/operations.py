@@ -31,17 +31,13 @@ from node.core.state.freshness import StateReader
 from node.core.state.plan_digests import check_plan
 from node.core.state.proposer import Proposer
 from node.services import request_to_command
-from node.services.deploy_warnings import (
-    removal_warnings,
-)
+from node.services.deploy_warnings import removal_warnings
 from node.services.deploys.executor import Deploys
 from node.services.deploys.planner import CheckPorts
 from node.services.deploys.reach import Reach
 from node.services.projects.rollback_plan import rollback_plan, service_rollback_plan
 from node.services.removal_plan import removal_plan
-from orca.errors import (
-    InvalidRequestError,
-)
+from orca.errors import InvalidRequestError
 from orca.model.access.roles_and_ca_states import Author
 from orca.model.deploys.removal import RemovalRequest
 from orca.model.deploys.requests import (
@@ -52,12 +48,7 @@ from orca.model.deploys.requests import (
     RollbackRequest,
     ScaleRequest,
 )
-from orca.model.ids import (
-    ProjectName,
-    RequestId,
-    ServiceId,
-    split_service_id,
-)
+from orca.model.ids import ProjectName, RequestId, ServiceId, split_service_id
 from orca.model.ingress.routes import MaintenanceRequest
 from orca.model.projects.views import ActionPlan, ProjectRollbackRequest
 

@@ -19,13 +19,7 @@ from node.services.spec_diff import mask_changes
 from node.services.views import node_views, revision_views, service_view
 from orca.model.deploys.requests import HistoryReply
 from orca.model.failover.views import FailoverView
-from orca.model.ids import (
-    ClusterId,
-    ProjectName,
-    ServiceId,
-    SpecRevision,
-    split_service_id,
-)
+from orca.model.ids import ClusterId, ProjectName, ServiceId, SpecRevision, split_service_id
 from orca.model.images.pins import without_pin
 from orca.model.services.views import AllocationsReply, NodeView, ServiceReply, ServicesReply, ServiceView, StatusReply
 from orca.model.spec.service import ServiceSpec

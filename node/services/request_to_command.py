@@ -27,13 +27,7 @@ from consensus.state.tables.services import has_host_ports, route_claims
 from node.core.secrets.credential_masking import ciphertexts_in
 from node.services.mount_summary import with_mounts
 from node.services.spec_diff import field_changes, secret_changes
-from orca.errors import (
-    ConflictError,
-    InvalidRequestError,
-    InvalidSpecError,
-    NotFoundError,
-    Problem,
-)
+from orca.errors import ConflictError, InvalidRequestError, InvalidSpecError, NotFoundError, Problem
 from orca.model.access.roles_and_ca_states import Author
 from orca.model.deploys.plans import ServicePlan
 from orca.model.deploys.requests import ChangeAction, DeployRequest, RollbackRequest

@@ -19,13 +19,7 @@ from node.store import integrity_check
 from node.store.data_directory import DataDirectory
 from node.store.transaction import Database, Handles, ReadView, WriteView
 from node.store.writer_thread import Job, WriterThread
-from orca.errors import (
-    InvalidConfigError,
-    NotAvailableError,
-    OrcaError,
-    StoreCorruptError,
-    StoreFullError,
-)
+from orca.errors import InvalidConfigError, NotAvailableError, OrcaError, StoreCorruptError, StoreFullError
 from orca.host.atomic_files import sync_directory
 from orca.model.units import format_bytes
 

@@ -12,11 +12,7 @@ import msgspec
 
 from orca.client.alerts import AlertCalls
 from orca.client.backups import BackupCalls
-from orca.client.call_group import (
-    JSON_HEADERS,
-    CallGroup,
-    open_stream,
-)
+from orca.client.call_group import JSON_HEADERS, CallGroup, open_stream
 from orca.client.compose_projects import ComposeProjectCalls
 from orca.client.credentials import NO_CREDENTIALS, Credentials
 from orca.client.earlier_files import EarlierFileCalls

@@ -17,11 +17,7 @@ from orca.commands.deploy_docker_credentials import with_docker_logins
 from orca.commands.name_resolution import resolve_service
 from orca.commands.progress import Accepted, Report, SpecWarning
 from orca.commands.rollout_tracker import Goal, GoalKind
-from orca.errors import (
-    InvalidRequestError,
-    NotFoundError,
-    OrcaError,
-)
+from orca.errors import InvalidRequestError, NotFoundError, OrcaError
 from orca.model.deploys.requests import DeployRequest
 from orca.model.ids import DEFAULT_PROJECT, ProjectName, ServiceId, ServiceName
 from orca.model.services.run_names import runs_to_prune

@@ -1,11 +1,11 @@
-"""The parts that responses of the API share: who responded, how current its state was, and who was silent."""
+"""The parts that responses of the API share: who responded, how current its state was, and who was silent.
+
+Any node responds from its local state, so each response includes an `Observation`.
+"""
 
 import msgspec
 
-from orca.model.ids import (
-    NodeId,
-    StateRevision,
-)
+from orca.model.ids import NodeId, StateRevision
 from orca.model.units import WallMs
 
 

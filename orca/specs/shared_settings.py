@@ -16,9 +16,7 @@ from orca.specs.postgres_setting import read_postgres
 from orca.specs.reader_types import Context, note_origins
 from orca.specs.routes import read_routes
 from orca.specs.scaling import read_scale
-from orca.specs.service_file_fields import (
-    read_files,
-)
+from orca.specs.service_file_fields import read_files
 from orca.specs.singleton import read_singleton
 from orca.specs.stored_content import read_digest
 from orca.specs.typed_cursor import Item, Section

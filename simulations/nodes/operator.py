@@ -20,15 +20,7 @@ from consensus.state.commands import (
     StopService,
     UndrainNode,
 )
-from orca.model.ids import (
-    DEFAULT_PROJECT,
-    NodeId,
-    ProjectName,
-    ServiceId,
-    ServiceName,
-    SpecRevision,
-    split_service_id,
-)
+from orca.model.ids import DEFAULT_PROJECT, NodeId, ProjectName, ServiceId, ServiceName, SpecRevision, split_service_id
 from orca.model.nodes.facts import NodeAvailability
 from orca.model.spec.rollout import DeploySpec, DeployStrategy, UpdateOrder
 from orca.model.spec.service import (

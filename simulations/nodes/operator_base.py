@@ -7,17 +7,9 @@ from typing import Any, Final
 import msgspec
 
 from consensus.state.cluster import Outcome
-from consensus.state.commands import (
-    Command,
-    SpecEntry,
-    UndrainNode,
-)
+from consensus.state.commands import Command, SpecEntry, UndrainNode
 from orca.errors import OrcaError
-from orca.model.ids import (
-    NodeId,
-    RequestId,
-    ServiceId,
-)
+from orca.model.ids import NodeId, RequestId, ServiceId
 from orca.model.spec.service import ServiceSpec, template_of
 from simulations.nodes.cluster import Cluster
 from simulations.nodes.node import Host

@@ -2,10 +2,7 @@
 
 import pytest
 
-from consensus.state.commands import (
-    PutServices,
-    SpecEntry,
-)
+from consensus.state.commands import PutServices, SpecEntry
 from consensus.state.queries.replicated_data.postgres_status import describe_problem
 from orca.model.postgres import PostgresSpec
 from orca.model.spec.service import MountSpec

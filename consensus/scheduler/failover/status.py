@@ -10,11 +10,7 @@ from consensus.failover.reports import absent_guarantors, can_fail_over, followi
 from consensus.scheduler.context import SchedulingContext
 from consensus.scheduler.failover.controller import gather_evidence
 from consensus.scheduler.failover.members import first_owner, standby_obstacles
-from consensus.scheduler.failover.obstacles import (
-    describe_missing_standby,
-    excluded_volumes,
-    node_names,
-)
+from consensus.scheduler.failover.obstacles import describe_missing_standby, excluded_volumes, node_names
 from consensus.scheduler.failover.owner_health import OwnerHealth
 from consensus.scheduler.failover.volumes import FailoverProject, failover_projects
 from consensus.state.cluster import ClusterState

@@ -11,10 +11,7 @@ import msgspec
 
 from consensus.scheduler.observed_state import ObservedState
 from consensus.scheduler.placement.feasible import Usage, free_gpus
-from consensus.scheduler.placement.node_snapshot import (
-    NodeSnapshot,
-    snapshot_node,
-)
+from consensus.scheduler.placement.node_snapshot import NodeSnapshot, snapshot_node
 from consensus.scheduler.placement.service_groups import ServiceGroups
 from consensus.state.cluster import ClusterState
 from consensus.state.records.nodes import NodeRecord

@@ -6,9 +6,7 @@ import msgspec
 
 from consensus.scheduler.context import SchedulingContext
 from consensus.scheduler.job_results import is_final
-from consensus.scheduler.placement.relocation_policy import (
-    PlacementStatus,
-)
+from consensus.scheduler.placement.relocation_policy import PlacementStatus
 from consensus.scheduler.reconciliation.allocation_health import (
     has_finished,
     is_healthy,

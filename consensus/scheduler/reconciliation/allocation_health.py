@@ -4,10 +4,7 @@ import math
 
 from consensus.scheduler.context import SchedulingContext
 from consensus.scheduler.job_results import is_final
-from consensus.scheduler.reconciliation.rollout_pacing import (
-    PROBATION_S,
-    is_probed,
-)
+from consensus.scheduler.reconciliation.rollout_pacing import PROBATION_S, is_probed
 from consensus.state.cluster import ServiceRecord
 from orca.model.replicas.allocation import TERMINAL_PHASES, Allocation, AllocationStatus, Phase
 from orca.model.spec.job_derivation import is_healthy_on_completion

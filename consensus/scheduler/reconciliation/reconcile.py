@@ -10,18 +10,10 @@ from consensus.scheduler.reconciliation.allocation_classes import (
     most_useful,
     usefulness,
 )
-from consensus.scheduler.reconciliation.allocation_health import (
-    is_healthy,
-    is_terminal,
-    never_served,
-    next_healthy_at,
-)
+from consensus.scheduler.reconciliation.allocation_health import is_healthy, is_terminal, never_served, next_healthy_at
 from consensus.scheduler.reconciliation.dependencies import UnmetDependency, pending_prerequisite, unmet_dependency
 from consensus.scheduler.reconciliation.file_handover import nodes_of_immovable_files
-from consensus.scheduler.reconciliation.rollout_pacing import (
-    early_replacements,
-    is_promising,
-)
+from consensus.scheduler.reconciliation.rollout_pacing import early_replacements, is_promising
 from consensus.scheduler.reconciliation.serving_repair import repair_serving, restorable, undo_early_stops
 from consensus.scheduler.reconciliation.staged_rollout import Stage, desired_new_replicas, keeps_old_until_ms, stage_of
 from consensus.scheduler.reconciliation.update_order import allowed_surge, effective_order

@@ -3,9 +3,7 @@
 from consensus.scheduler.context import SchedulingContext, earliest
 from consensus.scheduler.reconciliation.allocation_classes import ClassifiedAllocations, usefulness
 from consensus.scheduler.reconciliation.allocation_health import is_healthy, is_terminal, next_healthy_at
-from consensus.scheduler.reconciliation.rollout_pacing import (
-    restore_replaced,
-)
+from consensus.scheduler.reconciliation.rollout_pacing import restore_replaced
 from consensus.scheduler.reconciliation.update_order import (
     allowed_surge,
     effective_order,

@@ -2,14 +2,7 @@
 
 from consensus.state.records.base import Record
 from orca.model.access.roles_and_ca_states import ApiRole, AuthorityState, NodeRole
-from orca.model.ids import (
-    LogIndex,
-    NodeId,
-    ProjectName,
-    SecretId,
-    TokenId,
-    WebhookId,
-)
+from orca.model.ids import LogIndex, NodeId, ProjectName, SecretId, TokenId, WebhookId
 from orca.model.units import WallMs
 
 

@@ -1,10 +1,7 @@
 """Records of the public certificate authority, and of the orders placed with it."""
 
 from consensus.state.records.base import Record
-from orca.model.ids import (
-    NodeId,
-    SecretId,
-)
+from orca.model.ids import NodeId, SecretId
 from orca.model.units import WallMs
 
 

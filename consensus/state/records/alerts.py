@@ -2,14 +2,7 @@
 
 from consensus.state.records.base import Record
 from orca.model.events import Severity
-from orca.model.ids import (
-    ChannelName,
-    NodeId,
-    ProjectName,
-    SecretId,
-    ServiceId,
-    SilenceId,
-)
+from orca.model.ids import ChannelName, NodeId, ProjectName, SecretId, ServiceId, SilenceId
 from orca.model.units import WallMs
 
 

@@ -4,9 +4,7 @@ import msgspec
 
 from consensus.state.records.backup_repository import RepositoryRecord
 from consensus.state.records.base import Record
-from orca.model.ids import (
-    NodeId,
-)
+from orca.model.ids import NodeId
 from orca.model.units import WallMs
 
 

@@ -1,11 +1,7 @@
 """The record of a lease."""
 
 from consensus.state.records.base import Record
-from orca.model.ids import (
-    LeaseEpoch,
-    LeaseName,
-    NodeId,
-)
+from orca.model.ids import LeaseEpoch, LeaseName, NodeId
 
 
 class LeaseRecord(Record, frozen=True, kw_only=True):

@@ -4,9 +4,7 @@ import msgspec
 
 from consensus.state.records.base import Record
 from orca.model.access.roles_and_ca_states import NodeRole
-from orca.model.ids import (
-    NodeId,
-)
+from orca.model.ids import NodeId
 from orca.model.nodes.facts import NodeAddresses, NodeAvailability, Transport
 from orca.model.units import WallMs
 

@@ -3,10 +3,7 @@
 from consensus.state.records.base import Record
 from consensus.state.records.leases import LeaseRecord
 from orca.model.deploys.requests import ServiceChange
-from orca.model.ids import (
-    SecretId,
-    StateRevision,
-)
+from orca.model.ids import SecretId, StateRevision
 
 
 class Outcome(Record, frozen=True, kw_only=True):

@@ -1,9 +1,7 @@
 """Records of what limits and orders the deploys of a project."""
 
 from consensus.state.records.base import Record
-from orca.model.ids import (
-    ProjectName,
-)
+from orca.model.ids import ProjectName
 from orca.model.units import WallMs
 
 

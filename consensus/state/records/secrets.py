@@ -2,11 +2,7 @@
 
 from consensus.state.records.base import Record
 from consensus.state.records.services import SecretPin
-from orca.model.ids import (
-    NodeId,
-    SecretId,
-    StateRevision,
-)
+from orca.model.ids import NodeId, SecretId, StateRevision
 from orca.model.units import WallMs
 
 

@@ -5,14 +5,7 @@ import enum
 import msgspec
 
 from consensus.state.records.base import Record
-from orca.model.ids import (
-    AllocationId,
-    NodeId,
-    SecretId,
-    ServiceId,
-    SpecRevision,
-    StateRevision,
-)
+from orca.model.ids import AllocationId, NodeId, SecretId, ServiceId, SpecRevision, StateRevision
 from orca.model.replicas.allocation import Allocation, Phase
 from orca.model.services.views import RolloutState
 from orca.model.spec.rollout import DeployStrategy

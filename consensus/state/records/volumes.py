@@ -1,10 +1,7 @@
 """Records of volumes and the nodes that hold them."""
 
 from consensus.state.records.base import Record
-from orca.model.ids import (
-    NodeId,
-    ServiceId,
-)
+from orca.model.ids import NodeId, ServiceId
 from orca.model.spec.service import MountKind, ServiceSpec
 from orca.model.units import WallMs
 

@@ -15,11 +15,7 @@ from node.alerts.diagnosis.evidence import RECENT_MS
 from node.alerts.diagnosis.host_causes import stranding_fault
 from node.alerts.diagnosis.host_faults import HostFault
 from node.alerts.diagnosis.host_incidents import Stranded
-from node.alerts.diagnosis.log_analysis import (
-    SUSPECT_WEIGHT,
-    Line,
-    is_same_message,
-)
+from node.alerts.diagnosis.log_analysis import SUSPECT_WEIGHT, Line, is_same_message
 from node.alerts.diagnosis.log_window import SLOW_MS, onset_ms
 from node.alerts.diagnosis.observations import (
     STARVED_RULES,

@@ -15,12 +15,7 @@ from node.alerts.diagnosis.host_causes import disturbing_fault, exhausted_host, 
 from node.alerts.diagnosis.host_faults import HostFault
 from node.alerts.diagnosis.log_analysis import Line
 from node.alerts.diagnosis.observations import SLOW_RULES, STARVED_RULES, Observation
-from node.alerts.diagnosis.replica_causes import (
-    check_causes,
-    exit_causes,
-    limit_causes,
-    start_causes,
-)
+from node.alerts.diagnosis.replica_causes import check_causes, exit_causes, limit_causes, start_causes
 from node.alerts.diagnosis.replication_causes import replication_diagnosis
 from node.alerts.diagnosis.result import CONNECTION_ERRORS, Diagnosis, Project, own_diagnosis
 from node.alerts.diagnosis.server_limits import server_limit

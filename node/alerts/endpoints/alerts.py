@@ -15,12 +15,7 @@ from node.api.permissions import DEPLOYER, VIEWER, Permission, Scope
 from node.api.query_param_types import AlertsQuery, EndQuery, ProjectQuery, RemediesQuery
 from node.api.routing import CHANGE_ERRORS, WRITE_ERRORS, Call, NoBody, NoQuery, route
 from node.core.state.freshness import StateReader
-from orca.errors import (
-    ConflictError,
-    ForbiddenError,
-    InvalidRequestError,
-    NotFoundError,
-)
+from orca.errors import ConflictError, ForbiddenError, InvalidRequestError, NotFoundError
 from orca.model.alerts.remedies import RemediesReply
 from orca.model.alerts.views import (
     AcknowledgeRequest,

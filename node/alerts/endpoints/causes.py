@@ -6,10 +6,7 @@ from node.alerts.alert_details import AlertDetails
 from node.api.permissions import VIEWER, Permission, Scope
 from node.api.query_param_types import AlertCausesQuery
 from node.api.routing import Call, NoBody, NoQuery, route
-from orca.errors import (
-    ForbiddenError,
-    NotFoundError,
-)
+from orca.errors import ForbiddenError, NotFoundError
 from orca.model.alerts.views import AlertCausesReply, DiagnosisReply
 from orca.model.ids import ProjectName, ServiceName, service_id
 

@@ -12,11 +12,7 @@ from node.api.routing import CHANGE_ERRORS, Call, NoBody, NoQuery, route
 from node.cluster.endpoints.secrets import forward_to_member
 from node.cluster.secrets import SecretControl
 from node.core.state.proposer import Proposer
-from orca.errors import (
-    InvalidRequestError,
-    NotDeliveredError,
-    NotFoundError,
-)
+from orca.errors import InvalidRequestError, NotDeliveredError, NotFoundError
 from orca.model.alerts.notification_channels import (
     CHANNEL_NAME,
     ChannelRequest,

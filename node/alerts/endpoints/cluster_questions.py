@@ -39,13 +39,7 @@ from node.core.secrets.redaction import READ_CHARACTERS_MAX, quotable
 from node.monitoring.timeseries.queries import SeriesQueries
 from node.workloads.cluster_logs_exec import ClusterReplicas
 from node.workloads.stale_status import seen_by
-from orca.errors import (
-    ForbiddenError,
-    InvalidRequestError,
-    NotAvailableError,
-    NotFoundError,
-    OrcaError,
-)
+from orca.errors import ForbiddenError, InvalidRequestError, NotAvailableError, NotFoundError, OrcaError
 from orca.model.alerts.ask import AlertDigest, AnswerReply
 from orca.model.deploys.requests import RevisionView
 from orca.model.events import EventKind

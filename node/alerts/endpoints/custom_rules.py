@@ -8,10 +8,7 @@ from node.alerts.operator_actions import AlertService
 from node.api.permissions import ADMIN, VIEWER, Permission, Scope
 from node.api.query_param_types import EndQuery
 from node.api.routing import CHANGE_ERRORS, WRITE_ERRORS, Call, NoBody, NoQuery, route
-from orca.errors import (
-    ConflictError,
-    InvalidRequestError,
-)
+from orca.errors import ConflictError, InvalidRequestError
 from orca.model.alerts.custom_rules import OwnRulesReply, OwnRulesRequest
 
 _route: Final = partial(route, tag="alerts")

@@ -10,12 +10,7 @@ from node.api.permissions import ADMIN, Permission, Scope
 from node.api.routing import WRITE_ERRORS, Call, NoBody, NoQuery, route
 from node.app_data.backups.api_operations import BackupManager
 from node.cluster.secrets import SecretControl
-from orca.errors import (
-    ConflictError,
-    InvalidRequestError,
-    NodeUnreachableError,
-    NotAvailableError,
-)
+from orca.errors import ConflictError, InvalidRequestError, NodeUnreachableError, NotAvailableError
 from orca.http import StreamResponse
 from orca.model.backups.views import BackupsReply, RecoveryKeyRequest
 

@@ -12,14 +12,7 @@ from msgspec.structs import replace
 from consensus.state.queries.backups import needed_sources
 from node.app_data.history.failed_update import FailedUpdateSnapshots
 from node.app_data.history.retention import RELEASE_PIN_MS, exceeds_budget, expendable, thinned
-from node.app_data.history.rpc import (
-    FindSnapshot,
-    FoundSnapshot,
-    HistoryReply,
-    ListSnapshots,
-    PinForRelease,
-    Query,
-)
+from node.app_data.history.rpc import FindSnapshot, FoundSnapshot, HistoryReply, ListSnapshots, PinForRelease, Query
 from node.app_data.pool import btrfs
 from node.app_data.pool.history_record import Entry, History, Pin
 from node.app_data.pool.member_record import MemberRecord

@@ -11,11 +11,7 @@ from node.api.query_param_types import AuditQuery, ReadQuery, RevokeQuery
 from node.api.routing import WRITE_ERRORS, Call, NoBody, NoQuery, route
 from node.api.token_management import ApiTokens
 from node.core.state.freshness import StateReader
-from orca.errors import (
-    ConflictError,
-    NotAvailableError,
-    NotFoundError,
-)
+from orca.errors import ConflictError, NotAvailableError, NotFoundError
 from orca.http import Response
 from orca.model.access.api_tokens_and_audit import ApiTokensReply, ApiTokenView, AuditReply, CreateApiTokenRequest
 from orca.model.ids import LogIndex, TokenId

@@ -11,10 +11,7 @@ from node.api.query_param_types import ForceQuery
 from node.api.routing import CHANGE_ERRORS, WRITE_ERRORS, BodyKind, Call, NoBody, NoQuery, route
 from node.cluster.pki.api_operations import PkiService
 from node.core.state.freshness import StateReader
-from orca.errors import (
-    ConflictError,
-    NotFoundError,
-)
+from orca.errors import ConflictError, NotFoundError
 from orca.http import Response
 from orca.model.access.join_tokens_and_cas import (
     AuthoritiesReply,

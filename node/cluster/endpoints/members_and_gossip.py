@@ -12,12 +12,7 @@ from node.api.permissions import ADMIN, VIEWER, Permission, Scope
 from node.api.routing import BodyKind, Call, NoBody, NoQuery, route
 from node.cluster.membership import Membership
 from node.core.state.freshness import StateReader
-from orca.errors import (
-    ConflictError,
-    NotAvailableError,
-    PayloadTooLargeError,
-    UnsupportedMediaTypeError,
-)
+from orca.errors import ConflictError, NotAvailableError, PayloadTooLargeError, UnsupportedMediaTypeError
 from orca.http import Response
 from orca.model.ids import NodeId
 from orca.model.nodes.members import GossipKeyReply, GossipReply, KeysReply, NodesReply, RotateRequest, UserEventRequest

@@ -9,10 +9,7 @@ from node.api.permissions import ADMIN, VIEWER, Permission, Scope
 from node.api.query_param_types import ReadQuery
 from node.api.routing import CHANGE_ERRORS, WRITE_ERRORS, BodyKind, Call, NoBody, NoQuery, route
 from node.cluster.node_admin_and_placement import NodeAdmin
-from orca.errors import (
-    AmbiguousNameError,
-    NotFoundError,
-)
+from orca.errors import AmbiguousNameError, NotFoundError
 from orca.model.ids import ProjectName, ServiceName, service_id
 from orca.model.nodes.placement import (
     CordonRequest,

@@ -12,13 +12,7 @@ from node.api.query_param_types import QuorumQuery
 from node.api.routing import BodyKind, Call, NoBody, NoQuery, route
 from node.cluster.replication.quorum_api_operations import Quorum
 from node.core.state.freshness import StateReader
-from orca.errors import (
-    ConflictError,
-    NotAvailableError,
-    OrcaError,
-    PayloadTooLargeError,
-    UnsupportedMediaTypeError,
-)
+from orca.errors import ConflictError, NotAvailableError, OrcaError, PayloadTooLargeError, UnsupportedMediaTypeError
 from orca.model.nodes.quorum import QuorumReply, RecoverRequest
 
 LEADER_S: Final = 2.0

@@ -15,12 +15,7 @@ from node.cluster.secrets import SecretControl
 from node.core.state.freshness import StateReader
 from node.core.state.proposer import Proposer
 from orca.client.api import NodeClient
-from orca.errors import (
-    ConflictError,
-    ForbiddenError,
-    InvalidRequestError,
-    NodeUnreachableError,
-)
+from orca.errors import ConflictError, ForbiddenError, InvalidRequestError, NodeUnreachableError
 from orca.model.ids import SecretId
 from orca.model.secrets.references import split_secret_id
 from orca.model.secrets.views import DataKeyReply, SecretsChangeReply, SecretsReply, SetSecretsRequest

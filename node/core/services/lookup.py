@@ -3,14 +3,8 @@
 from collections.abc import Iterable, Iterator
 
 from consensus.state.cluster import ClusterState, ServiceRecord
-from orca.errors import (
-    NotFoundError,
-)
-from orca.model.ids import (
-    BlobDigest,
-    ServiceId,
-    display_name,
-)
+from orca.errors import NotFoundError
+from orca.model.ids import BlobDigest, ServiceId, display_name
 from orca.model.images.pins import image_of
 from orca.model.spec.service import ServiceSpec, blobs_of
 

@@ -4,15 +4,9 @@ from typing import Final, Protocol, TypedDict
 
 from consensus.state.cluster import ClusterState, Outcome
 from consensus.state.commands import Command
-from orca.errors import (
-    InvalidRequestError,
-    OrcaError,
-    error_classes,
-)
+from orca.errors import InvalidRequestError, OrcaError, error_classes
 from orca.model.access.roles_and_ca_states import Author
-from orca.model.ids import (
-    RequestId,
-)
+from orca.model.ids import RequestId
 from orca.model.units import WallMs
 from orca.timing.clock_rng_ids import Clock, IdSource
 

@@ -10,9 +10,7 @@ from node.api.permissions import ADMIN, VIEWER, Permission, Scope
 from node.api.query_param_types import ProjectQuery
 from node.api.routing import CHANGE_ERRORS, Call, NoBody, NoQuery, route
 from node.ingress.certificates.acme_api_operations import CertificateService
-from orca.errors import (
-    InvalidRequestError,
-)
+from orca.errors import InvalidRequestError
 from orca.model.ingress.certificates import CertificatesReply, UseIssuerRequest
 
 _route: Final = partial(route, tag="trust")

@@ -16,9 +16,7 @@ from node.api.routing import Call, NoBody, route
 from node.api.streaming_responses import KEEP_ALIVE, sse_message, sse_response, sse_stream, wait_or_keep_alive
 from node.monitoring.event_merge import Deduplicator
 from node.monitoring.event_queries import EventQueries, FeedItem
-from orca.errors import (
-    InvalidRequestError,
-)
+from orca.errors import InvalidRequestError
 from orca.http import Request, StreamResponse
 from orca.model.monitoring.views import EventsReply
 from orca.model.observation import NodeSilence

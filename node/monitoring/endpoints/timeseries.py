@@ -6,10 +6,7 @@ from node.api.permissions import VIEWER, Permission, Scope
 from node.api.query_param_types import SeriesQuery
 from node.api.routing import Call, NoBody, route
 from node.monitoring.timeseries.queries import SeriesQueries
-from orca.errors import (
-    ForbiddenError,
-    InvalidRequestError,
-)
+from orca.errors import ForbiddenError, InvalidRequestError
 from orca.model.monitoring.timeseries import SeriesReply
 
 

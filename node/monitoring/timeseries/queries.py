@@ -12,11 +12,7 @@ from node.core.state.freshness import StateReader
 from node.monitoring.timeseries.aggregation import Point
 from node.monitoring.timeseries.reader import SeriesReader
 from node.monitoring.timeseries.series_names import Subject, split_series
-from orca.errors import (
-    ForbiddenError,
-    InvalidRequestError,
-    OrcaError,
-)
+from orca.errors import ForbiddenError, InvalidRequestError, OrcaError
 from orca.model.ids import NodeId
 from orca.model.monitoring.timeseries import SeriesPoint, SeriesReply, SeriesView
 from orca.model.observation import NodeSilence

@@ -13,16 +13,7 @@ import msgspec
 from node.api.caller import Caller
 from node.api.permissions import DEPLOYER, VIEWER, Permission, Scope
 from node.api.query_param_types import BuildQuery, SpecsQuery
-from node.api.routing import (
-    BLOB_BYTES_MAX,
-    BUILD_BYTES_MAX,
-    WRITE_ERRORS,
-    BodyKind,
-    Call,
-    NoBody,
-    NoQuery,
-    route,
-)
+from node.api.routing import BLOB_BYTES_MAX, BUILD_BYTES_MAX, WRITE_ERRORS, BodyKind, Call, NoBody, NoQuery, route
 from node.api.streaming_responses import NDJSON, error_line, lines_response
 from node.cluster.endpoints.secrets import check_secrets, forward_to_member
 from node.cluster.secrets import SecretControl

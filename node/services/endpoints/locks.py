@@ -10,10 +10,7 @@ from node.api.permissions import DEPLOYER, VIEWER, Permission, Scope
 from node.api.query_param_types import ProjectQuery, ReleaseQuery
 from node.api.routing import CHANGE_ERRORS, WRITE_ERRORS, Call, NoBody, NoQuery, route
 from node.services.deploy_locks import Locks
-from orca.errors import (
-    ConflictError,
-    InvalidRequestError,
-)
+from orca.errors import ConflictError, InvalidRequestError
 from orca.model.deploys.locks import LockRequest, LocksReply
 from orca.model.ids import ProjectName
 

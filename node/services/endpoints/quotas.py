@@ -10,9 +10,7 @@ from node.api.permissions import ADMIN, VIEWER, Permission, Scope
 from node.api.query_param_types import EndQuery, ProjectQuery
 from node.api.routing import CHANGE_ERRORS, WRITE_ERRORS, Call, NoBody, NoQuery, route
 from node.services.quotas import Quotas
-from orca.errors import (
-    InvalidRequestError,
-)
+from orca.errors import InvalidRequestError
 from orca.model.ids import ProjectName
 from orca.model.projects.quotas import QuotaRequest, QuotasReply
 

@@ -20,11 +20,7 @@ from node.cluster.membership import Membership
 from node.core.state.freshness import StateReader
 from node.core.state.observed_state_watch import WatchedObservedTable
 from node.services.queries import ServiceQueries
-from orca.errors import (
-    NodeUnreachableError,
-    NotFoundError,
-    OrcaError,
-)
+from orca.errors import NodeUnreachableError, NotFoundError, OrcaError
 from orca.model.ids import AllocationId, NodeId, ServiceId
 from orca.model.nodes.members import MemberState
 from orca.model.observation import NodeSilence

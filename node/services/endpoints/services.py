@@ -19,11 +19,7 @@ from node.services.operations import ServiceOperations
 from node.services.queries import ServiceQueries
 from node.services.views import with_pool_reports_of
 from node.workloads.stale_status import known_nodes, mark_replicas, seen_by
-from orca.errors import (
-    InvalidRequestError,
-    NotFoundError,
-    QuotaExceededError,
-)
+from orca.errors import InvalidRequestError, NotFoundError, QuotaExceededError
 from orca.model.deploys.removal import RemovalRequest
 from orca.model.deploys.requests import (
     ChangeReply,

@@ -17,11 +17,7 @@ from node.core.state.freshness import StateReader
 from node.core.state.proposer import Proposer
 from node.services.git.webhook_management import WebhookService
 from node.services.git.webhook_policy import Trigger
-from orca.errors import (
-    ForbiddenError,
-    InvalidRequestError,
-    NotFoundError,
-)
+from orca.errors import ForbiddenError, InvalidRequestError, NotFoundError
 from orca.model.git.webhooks import WebhookRequest, WebhooksReply, webhook_secret
 from orca.model.ids import RequestId, WebhookId
 

@@ -23,12 +23,7 @@ from node.services.git.remote_access import RemoteAccess
 from node.services.git.remote_checkout import RemoteCheckout
 from node.services.git.webhook_management import check_enabled
 from node.services.git.webhook_policy import Trigger, is_retried, needs_checkout, obstacle_of, tried_files
-from orca.errors import (
-    ForbiddenError,
-    InvalidRequestError,
-    OrcaError,
-    from_body,
-)
+from orca.errors import ForbiddenError, InvalidRequestError, OrcaError, from_body
 from orca.git.commit_outcome import CommitOutcome, Obstacle
 from orca.model.access.roles_and_ca_states import Author
 from orca.model.events import EventKind, Severity

@@ -14,9 +14,7 @@ from node.api.routing import RUNTIME_ERRORS, Call, NoBody, route
 from node.api.streaming_responses import NDJSON, error_line, lines_response
 from node.core.state.freshness import StateReader
 from node.workloads.cluster_logs_exec import ClusterReplicas
-from orca.errors import (
-    OrcaError,
-)
+from orca.errors import OrcaError
 from orca.http import StreamResponse
 from orca.model.ids import ServiceId
 from orca.model.monitoring.views import LogRecord, StatsReply

@@ -20,11 +20,7 @@ from node.workloads.cluster_logs_exec import ClusterReplicas
 from node.workloads.endpoints.exec import check_handshake, serve_session
 from node.workloads.operator_writes import hold_of_replica
 from node.workloads.replica_selector import PlacedReplica
-from orca.errors import (
-    InvalidRequestError,
-    NotAvailableError,
-    OrcaError,
-)
+from orca.errors import InvalidRequestError, NotAvailableError, OrcaError
 from orca.http import Response, Upgrade
 from orca.model.failover.settings import WriteHold
 from orca.model.ids import AllocationId, NodeId, display_name

@@ -15,10 +15,7 @@ from node.cluster.secrets import SecretControl
 from node.core.state.freshness import StateReader
 from node.core.state.proposer import Proposer
 from node.workloads.images.registry_logins import RegistryLogins
-from orca.errors import (
-    ForbiddenError,
-    InvalidRequestError,
-)
+from orca.errors import ForbiddenError, InvalidRequestError
 from orca.model.ids import ProjectName
 from orca.model.images.references import registry_name
 from orca.model.images.registries import RegistriesReply, RegistryLoginRequest

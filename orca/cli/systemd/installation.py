@@ -14,13 +14,7 @@ from orca.cli.systemd.systemctl import Systemd
 from orca.cli.systemd.unit_file import DROP_IN_NAME, SYSTEM_SLICE_DROP_IN
 from orca.cli.systemd.unit_plan import UnitPlan
 from orca.cli.systemd.unit_status import Installed, UnitStatus, failure_reason, last_run, read_status
-from orca.errors import (
-    ConflictError,
-    DataDirectoryLockedError,
-    ForbiddenError,
-    NotAvailableError,
-    OrcaError,
-)
+from orca.errors import ConflictError, DataDirectoryLockedError, ForbiddenError, NotAvailableError, OrcaError
 from orca.host.atomic_files import replace_file
 
 _STOPPED: Final = frozenset({"inactive", "failed"})

@@ -5,13 +5,7 @@ from typing import Annotated
 
 import msgspec
 
-from orca.model.ids import (
-    ProjectName,
-    RequestId,
-    SecretId,
-    ServiceId,
-    SpecRevision,
-)
+from orca.model.ids import ProjectName, RequestId, SecretId, ServiceId, SpecRevision
 from orca.model.images.registry_credentials import RegistryCredentials
 from orca.model.observation import Observation, View
 from orca.model.previews import CopyRequest, CopyView

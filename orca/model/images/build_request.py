@@ -2,9 +2,7 @@
 
 import msgspec
 
-from orca.model.ids import (
-    ProjectName,
-)
+from orca.model.ids import ProjectName
 from orca.model.images.build import BuildOptions
 from orca.model.images.registry_credentials import RegistryCredentials
 

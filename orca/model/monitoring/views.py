@@ -1,11 +1,7 @@
 """API bodies for events, log lines and resource usage."""
 
 from orca.model.events import NodeEvent
-from orca.model.ids import (
-    AllocationId,
-    ServiceId,
-    SpecRevision,
-)
+from orca.model.ids import AllocationId, ServiceId, SpecRevision
 from orca.model.observation import NodeSilence, Observation, View
 from orca.model.replicas.listener import Listener
 from orca.model.units import WallMs

@@ -13,15 +13,7 @@ import msgspec
 
 from orca.model.compatibility.fields import fields_of
 from orca.model.failover.settings import FailoverSpec
-from orca.model.ids import (
-    DEFAULT_PROJECT,
-    BlobDigest,
-    NodeId,
-    ProjectName,
-    ServiceId,
-    ServiceName,
-    service_id,
-)
+from orca.model.ids import DEFAULT_PROJECT, BlobDigest, NodeId, ProjectName, ServiceId, ServiceName, service_id
 from orca.model.postgres import PostgresSpec
 from orca.model.spec.container_options import ContainerOptions
 from orca.model.spec.file_standby import StandbySpec

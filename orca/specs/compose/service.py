@@ -23,9 +23,7 @@ from orca.specs.compose.networks import with_networks
 from orca.specs.compose.placement import read_placement
 from orca.specs.compose.platform import with_platform
 from orca.specs.compose.ports import read_ports
-from orca.specs.compose.restart_dependencies_and_updates import (
-    with_lifecycle,
-)
+from orca.specs.compose.restart_dependencies_and_updates import with_lifecycle
 from orca.specs.compose.top_level_declarations import ComposeService
 from orca.specs.compose.volumes import read_mounts
 from orca.specs.compose.x_orca import open_block, read_wasm, with_block, with_block_probes

@@ -20,13 +20,7 @@ from consensus.scheduler.observed_state import ObservedState
 from consensus.state.cluster import Outcome
 from consensus.state.commands import AcquireLease, AdmitNode, PutServices, SpecEntry, StopService
 from consensus.state.commands.base import SCHEMA
-from orca.errors import (
-    NotAvailableError,
-    PayloadTooLargeError,
-    PeerProtocolError,
-    ProposalLostError,
-    StoreFullError,
-)
+from orca.errors import NotAvailableError, PayloadTooLargeError, PeerProtocolError, ProposalLostError, StoreFullError
 from orca.model.ids import LeaseName, LogIndex, NodeId, RequestId, ServiceId, Term
 from orca.model.services.views import RolloutState
 from orca.model.units import Instant, WallMs

@@ -3,12 +3,8 @@
 from collections.abc import Collection, Sequence
 
 from consensus.state.cluster import ClusterState
-from consensus.state.commands import (
-    SpecEntry,
-)
-from consensus.state.handlers.results_and_validation import (
-    CommandRejected,
-)
+from consensus.state.commands import SpecEntry
+from consensus.state.handlers.results_and_validation import CommandRejected
 from consensus.state.queries.failover.deploy_checks import failover_conflict
 from consensus.state.queries.replicated_data.postgres_deploy_checks import deploy_conflict
 from consensus.state.queries.secrets.pins import secret_names

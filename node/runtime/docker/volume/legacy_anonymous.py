@@ -6,13 +6,7 @@ is created as an alias: its `orca.alias-of` label names the anonymous volume tha
 
 from typing import TYPE_CHECKING, Final
 
-from node.runtime.docker.ownership import (
-    LABEL_CLUSTER,
-    LABEL_SERVICE,
-    LABEL_SLOT,
-    is_own_volume,
-    owner_labels,
-)
+from node.runtime.docker.ownership import LABEL_CLUSTER, LABEL_SERVICE, LABEL_SLOT, is_own_volume, owner_labels
 from node.runtime.docker.volume.names import candidate_names
 from orca.model.ids import ClusterId, ProjectName, ServiceId, split_service_id
 from orca.model.spec.job_derivation import DEPLOY_JOB, ONE_OFF, SCHEDULED

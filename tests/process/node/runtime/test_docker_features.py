@@ -21,12 +21,7 @@ from node.runtime.interface import (
     LogStream,
     Workload,
 )
-from orca.errors import (
-    InstanceNotFoundError,
-    InvalidRequestError,
-    PortTakenError,
-    RuntimeFailedError,
-)
+from orca.errors import InstanceNotFoundError, InvalidRequestError, PortTakenError, RuntimeFailedError
 from orca.model.ids import BlobDigest, NodeId, ServiceName
 from orca.model.spec.service import FileSpec, LogSpec, MountKind, MountSpec, PortSpec, Resources, Ulimit
 from orca.model.units import Bytes, MilliCpu

@@ -13,12 +13,7 @@ from consensus.raft import (
     SaveEntries,
     collect_write,
 )
-from consensus.raft.messages import (
-    AppendEntries,
-    AppendReply,
-    TimeoutNow,
-    VoteReply,
-)
+from consensus.raft.messages import AppendEntries, AppendReply, TimeoutNow, VoteReply
 from orca.model.ids import LogIndex, NodeId, Term
 from tests.unit.consensus.raft.machine_harness import A, B, Bench, C, D, E, append, heartbeat, sent
 

@@ -5,13 +5,7 @@ from typing import Any
 import pytest
 
 from consensus.state.cluster import ClusterState
-from consensus.state.commands import (
-    CreateApiToken,
-    CreateJoinToken,
-    RedeemJoinToken,
-    RevokeApiToken,
-    RevokeJoinToken,
-)
+from consensus.state.commands import CreateApiToken, CreateJoinToken, RedeemJoinToken, RevokeApiToken, RevokeJoinToken
 from consensus.state.handlers.access.tokens import EXPIRED_KEPT_MS, TOKENS_MAX, api_token_problem, join_token_problem
 from orca.model.access.roles_and_ca_states import ApiRole
 from orca.model.ids import ProjectName, TokenId

@@ -15,13 +15,7 @@ from node.api.peer_client import RESPONSE_TIMEOUT_S, Connector, describe_unreach
 from node.api.server import Api
 from node.workloads.replica_selector import PlacedReplica
 from orca.client import Credentials, ExecOutput, NodeAddress, NodeClient
-from orca.errors import (
-    ForbiddenError,
-    NodeUnreachableError,
-    NotFoundError,
-    PeerProtocolError,
-    UnauthorizedError,
-)
+from orca.errors import ForbiddenError, NodeUnreachableError, NotFoundError, PeerProtocolError, UnauthorizedError
 from orca.model.access.roles_and_ca_states import ApiRole, Author, TokenGrant
 from orca.model.deploys.requests import DeployRequest
 from orca.model.events import EventKind, NodeEvent

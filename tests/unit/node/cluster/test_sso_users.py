@@ -26,13 +26,7 @@ from node.cluster.sso import provider
 from node.cluster.sso.identity import identity_of
 from node.cluster.sso.operations import CONCURRENT_PER_ADDRESS_MAX, SingleSignOn
 from node.core.state.proposer import Proposer
-from orca.errors import (
-    ConflictError,
-    ForbiddenError,
-    InvalidRequestError,
-    NotFoundError,
-    RateLimitedError,
-)
+from orca.errors import ConflictError, ForbiddenError, InvalidRequestError, NotFoundError, RateLimitedError
 from orca.model.access.roles_and_ca_states import ApiRole, Author
 from orca.model.access.sso import CLI_REDIRECT_URI, SsoSettingsRequest
 from tests.support.consensus.desired_state import Cluster

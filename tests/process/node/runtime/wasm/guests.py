@@ -10,15 +10,7 @@ import msgspec
 from node.runtime.interface import Workload
 from node.runtime.wasm.driver import WasmRuntime
 from orca.errors import ModuleInvalidError, RuntimeFailedError
-from orca.model.ids import (
-    AllocationId,
-    BlobDigest,
-    ClusterId,
-    NodeId,
-    ServiceId,
-    ServiceName,
-    SpecRevision,
-)
+from orca.model.ids import AllocationId, BlobDigest, ClusterId, NodeId, ServiceId, ServiceName, SpecRevision
 from orca.model.spec.service import PortSpec, Resources, ServiceSpec, WasmModule, WasmWorld
 from orca.model.units import Bytes, Instant, WallMs
 from tests.support.paths import ROOT

@@ -6,11 +6,7 @@ from msgspec.structs import replace
 from consensus.postgres.group import PostgresGroup
 from consensus.scheduler.placement.node_snapshot import snapshot_node
 from consensus.state.commands import AdmitNode, ConfirmVolume, RemoveNode
-from consensus.state.commands.backups import (
-    ClaimRepository,
-    RecordRestoreProgress,
-    SetBackupRepository,
-)
+from consensus.state.commands.backups import ClaimRepository, RecordRestoreProgress, SetBackupRepository
 from consensus.state.queries.backups import item_name
 from consensus.state.records.backup_repository import (
     ItemStatus,

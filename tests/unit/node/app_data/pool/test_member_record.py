@@ -8,12 +8,7 @@ from consensus.state.records.failover import FailoverPhase
 from node.app_data.pool.member_record import MemberRecord
 from node.app_data.replication.journal import Journal
 from node.app_data.replication.messages import Offer
-from node.app_data.replication.record_changes import (
-    common_parent,
-    rejection_of,
-    with_received,
-    with_taken,
-)
+from node.app_data.replication.record_changes import common_parent, rejection_of, with_received, with_taken
 from orca.model.failover.reports import NO_SNAPSHOT, CopyFault, SnapshotId
 from tests.unit.consensus.failover.groups import EPOCH, MOUNT, VERSION, group, snapshots
 

@@ -12,11 +12,7 @@ from node.app_data.replication.journal import PENDING_BYTES_MAX, REPLAY_AFTER_S,
 from node.app_data.replication.journal_file import JournalFile
 from node.app_data.replication.lane import Round
 from node.app_data.replication.messages import Increment, Inventory, Offer, Standing, standing_of
-from node.app_data.replication.shipping import (
-    ASK_OTHERS_AFTER_S,
-    HEARTBEAT_S,
-    Shipping,
-)
+from node.app_data.replication.shipping import ASK_OTHERS_AFTER_S, HEARTBEAT_S, Shipping
 from orca.errors import ConflictError
 from orca.model.failover.reports import CopyFault, SnapshotId
 from tests.unit.consensus.failover.groups import EPOCH, group, snapshots

@@ -8,12 +8,7 @@ from node.app_data.pool.member_record import MemberRecord
 from node.app_data.replication.lane import Round
 from node.app_data.replication.messages import Inventory
 from node.app_data.replication.record_changes import with_taken
-from node.app_data.replication.shipping import (
-    HEARTBEAT_S,
-    OVERLAP_AFTER_S,
-    RETRY,
-    Shipping,
-)
+from node.app_data.replication.shipping import HEARTBEAT_S, OVERLAP_AFTER_S, RETRY, Shipping
 from orca.model.failover.reports import CopyFault, CopyReport, SnapshotId
 from orca.model.failover.settings import WriteHold
 from tests.unit.consensus.failover.groups import EPOCH, VERSION, group, snapshots
