@@ -16,7 +16,7 @@ from consensus.state.commands import (
 )
 from consensus.state.commands.base import SCHEMA
 from consensus.state.commands.volume_transfers import BeginSwitch, FinishMove, MoveVolume, RemoveVolume
-from consensus.state.handlers import volumes
+from consensus.state.handlers.volumes import locations
 from node.app_data.volumes.volume_views import volume_views
 from orca.model.images.pins import ImagePin
 from tests.unit.consensus.volume_cluster import DATA, A, B, C, VolumeCluster, database
@@ -109,7 +109,7 @@ def test_lost_volume_is_not_replaced_by_an_empty_one_that_its_node_reports():
 
 def test_full_table_of_volumes_forgets_only_those_of_removed_services(monkeypatch):
     """A service whose volume is forgotten could start on another node, with an empty one."""
-    monkeypatch.setattr(volumes, "VOLUMES_MAX", 2)
+    monkeypatch.setattr(locations, "VOLUMES_MAX", 2)
     cluster = VolumeCluster.running(database(), database("old", name="old"))
     cluster.remove("default/old")
     cluster.deploy(database("new", name="new"))
