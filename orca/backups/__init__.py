@@ -17,22 +17,3 @@ operator. The cluster stores only the public key, which cannot decrypt.
 
 `node.app_data.backups` creates and restores the backups.
 """
-
-from orca.backups.archive import Backup, read_backup, write_backup
-from orca.backups.encryption import Sink
-from orca.backups.recovery_key import check_recipient, make_recovery_key, recipient_of
-from orca.backups.volumes import is_of_volume, packed_files, read_volume, write_volume
-
-__all__ = [
-    "Backup",
-    "Sink",
-    "check_recipient",
-    "is_of_volume",
-    "make_recovery_key",
-    "packed_files",
-    "read_backup",
-    "read_volume",
-    "recipient_of",
-    "write_backup",
-    "write_volume",
-]

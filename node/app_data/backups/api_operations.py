@@ -67,7 +67,7 @@ class BackupManager:
 
     async def use_key(self, request: RecoveryKeyRequest, *, by: Author) -> BackupsReply:
         """Encrypt future backups to a new recovery key. Raises InvalidRequestError for an invalid recipient."""
-        from orca.backups import check_recipient
+        from orca.backups.recovery_key import check_recipient
 
         check_recipient(request.recipient)
         state = self._proposer.state

@@ -17,7 +17,7 @@ from orca.model.volumes.storage import pinned_volumes
 from orca.version import VERSION
 
 if TYPE_CHECKING:
-    from orca.backups import Sink
+    from orca.backups.encryption import Sink
 
 
 class SnapshotInfo(msgspec.Struct, frozen=True, kw_only=True):
@@ -47,7 +47,7 @@ class PreparedBackup(msgspec.Struct, frozen=True, kw_only=True):
 
 def write(prepared: PreparedBackup, sink: Sink) -> None:
     """Write the encrypted archive to `sink`. Blocks about 1 s per 100 MB. Raises OSError and errors of `sink`."""
-    from orca.backups import Backup, write_backup
+    from orca.backups.archive import Backup, write_backup
 
     backup = Backup(about=describe(prepared), data_keys=prepared.data_keys, state=encode_snapshot(prepared.state))
     write_backup(sink, prepared.state.settings.backup_recipient, backup, prepared.contents)

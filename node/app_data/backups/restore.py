@@ -27,7 +27,7 @@ from node.store.lmdb_environment import Environment
 from node.store.node_identity import adopt_identity, begin_restore, end_restore, read_identity, restored_from
 from node.store.raft_log_store import FileLogStore
 from node.store.transaction import WriteView
-from orca.backups import Backup, read_backup
+from orca.backups.archive import Backup, read_backup
 from orca.backups.repository_address import parse_repository
 from orca.config import NodeConfig
 from orca.errors import ConflictError, InvalidRequestError

@@ -43,7 +43,7 @@ from node.cluster.pki.certificate_issuer import certificate_record
 from node.cluster.pki.cluster_ca import key_fingerprint, make_request, sign_request
 from node.cluster.pki.data_keys import DataKeys
 from node.cluster.pki.local_key_store import NodeKeys, OwnTrust
-from orca.backups import Backup
+from orca.backups.archive import Backup
 from orca.errors import InvalidRequestError
 from orca.model.ids import ClusterId, LogIndex, RequestId
 from orca.model.services.views import RolloutState

@@ -10,7 +10,7 @@ import trio
 from orca.errors import NotAvailableError, OrcaError
 
 if TYPE_CHECKING:
-    from orca.backups import Sink
+    from orca.backups.encryption import Sink
 
 CHUNK_BYTES: Final = 256 * 1024
 """Large, because each hand-off between a thread and a task costs two wake-ups."""

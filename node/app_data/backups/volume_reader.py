@@ -17,7 +17,7 @@ from node.runtime.volume_tar_validation import FILES
 from orca.errors import ConflictError, NotAvailableError
 
 if TYPE_CHECKING:
-    from orca.backups import Sink
+    from orca.backups.encryption import Sink
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -50,7 +50,7 @@ from orca.timing.clock_rng_ids import Clock
 from orca.version import VERSION
 
 if TYPE_CHECKING:
-    from orca.backups import Sink
+    from orca.backups.encryption import Sink
 
 _STDERR_BYTES_MAX: Final = 2_000
 RECORD_TIMEOUT_S: Final = 2.0
@@ -517,7 +517,7 @@ class VolumeBackups:
 
 
 def _write(recipient: str, about: VolumeContents, tar: AsyncIterator[bytes], sink: Sink) -> None:
-    from orca.backups import write_volume
+    from orca.backups.volumes import write_volume
 
     write_volume(sink, recipient, about, iterate_in_thread(tar))
 

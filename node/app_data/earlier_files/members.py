@@ -16,7 +16,7 @@ from orca.model.restores.earlier_files import CHILDREN_MAX, FileEntry, Listing
 from orca.model.units import WallMs
 
 if TYPE_CHECKING:
-    from orca.backups import Sink
+    from orca.backups.encryption import Sink
 
 type Members = Generator[tuple[tarfile.TarInfo, Iterator[bytes]]]
 """Headers with their content, parents first. The first is the path itself. Iterating blocks and raises OrcaError."""

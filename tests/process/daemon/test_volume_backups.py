@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from orca.backups import packed_files
+from orca.backups.volumes import packed_files
 from tests.process.daemon.terminal import terminal
 from tests.support.daemon import Node, running_node
 from tests.support.images import WEB_IMAGE

@@ -114,7 +114,7 @@ class RepositoryOperations:
 
     async def change_key(self, request: RepositoryKeyRequest, by: Author) -> RepositoryReply:
         """Replace the recovery key, once the repository opens with it. The old one still restores older backups."""
-        from orca.backups import check_recipient
+        from orca.backups.recovery_key import check_recipient
 
         check_recipient(request.recipient)
         async with self._runner.session() as session:

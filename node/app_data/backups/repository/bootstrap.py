@@ -21,7 +21,7 @@ from node.app_data.backups.repository.restore_plan import restore_items
 from node.app_data.backups.repository.wal_archive import WalArchive
 from node.app_data.backups.thread_streams import CHUNK_BYTES
 from node.store.blobs import BlobStore
-from orca.backups import Backup, read_backup
+from orca.backups.archive import Backup, read_backup
 from orca.backups.recovery_key import repository_access
 from orca.errors import ForbiddenError
 from orca.messages.times import format_time

@@ -17,7 +17,7 @@ from node.app_data.backups.thread_streams import CHUNK_BYTES, iterate_in_thread,
 from orca.errors import NotAvailableError
 
 if TYPE_CHECKING:
-    from orca.backups import Sink
+    from orca.backups.encryption import Sink
 
 type ReadArchive = Callable[[], AbstractAsyncContextManager[AsyncIterator[bytes]]]
 

@@ -23,7 +23,7 @@ from node.app_data.backups.thread_streams import stream_from_thread
 from node.runtime.volume_directory import sync_file_system
 
 if TYPE_CHECKING:
-    from orca.backups import Sink
+    from orca.backups.encryption import Sink
 
 MARGIN_NS: Final = 2 * 10**9
 """Covers coarse timestamps, and a write that was under way when the flush began."""

@@ -217,7 +217,7 @@ async def _key(session: Session, recipient: str, key_file: str | None, *, is_new
 
     console, secret = session.console, ""
     if is_new:
-        from orca.backups import make_recovery_key
+        from orca.backups.recovery_key import make_recovery_key
 
         secret, recipient = make_recovery_key()
     async with session.client() as client:
@@ -313,7 +313,7 @@ async def _restore_volume(session: Session, file: str, volume: str = "", *, flag
 
     import trio
 
-    from orca.backups import packed_files, read_volume
+    from orca.backups.volumes import packed_files, read_volume
     from orca.cli.arguments.recovery_key_input import read_recovery_key
     from orca.cli.data.backups.repository_output import print_omissions
     from orca.client.volumes import TRANSFER_TIMEOUT_S
@@ -365,7 +365,8 @@ async def _inspect(console: Console, name: str, key_file: str | None) -> None:
 
     import trio
 
-    from orca.backups import is_of_volume, read_backup, read_volume
+    from orca.backups.archive import read_backup
+    from orca.backups.volumes import is_of_volume, read_volume
     from orca.cli.arguments.recovery_key_input import read_recovery_key
 
     key = await trio.to_thread.run_sync(read_recovery_key, console, key_file, abandon_on_cancel=True)

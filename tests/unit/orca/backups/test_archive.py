@@ -11,7 +11,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from orca.backups import Backup, make_recovery_key, read_backup, recipient_of, write_backup
+from orca.backups.archive import Backup, read_backup, write_backup
+from orca.backups.recovery_key import make_recovery_key, recipient_of
 from orca.errors import ForbiddenError, InvalidRequestError, OrcaError
 from orca.model.backups.views import BACKUP_FORMAT, BackupContents
 from orca.model.ids import BlobDigest, ClusterId, LogIndex

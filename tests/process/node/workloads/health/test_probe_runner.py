@@ -131,7 +131,7 @@ async def test_program_that_loads_for_longer_than_the_accept_wait_is_not_ready_u
         await nursery.start(driver.run)
         driver.start(
             "a",
-            ProbeSet(pause_lock=PortWait(ports=(port,), accept_wait_s=1e-9)),
+            ProbeSet(port_wait=PortWait(ports=(port,), accept_wait_s=1e-9)),
             endpoints=lambda: [Endpoint(port=port, host="127.0.0.1", host_port=port)],
             main_port=port,
             exec_=None,

@@ -21,7 +21,7 @@ from node.app_data.backups.restored_state import RestoredCluster, restore_state
 from node.cluster.pki.data_keys import DataKeys
 from node.cluster.pki.local_key_store import make_keys
 from node.cluster.pki.peer_verification import verify_certificate
-from orca.backups import Backup
+from orca.backups.archive import Backup
 from orca.errors import InvalidRequestError, RemovedError
 from orca.model.access.roles_and_ca_states import ApiRole
 from orca.model.ids import AllocationId, LogIndex, NodeId, RequestId, SecretId, ServiceId

@@ -33,7 +33,8 @@ from node.cluster.pki.data_keys import DataKeys
 from node.cluster.pki.local_key_store import make_keys
 from node.core.state.proposer import Proposer
 from node.core.tasks.wakeup import Wakeup
-from orca.backups import make_recovery_key, read_backup
+from orca.backups.archive import read_backup
+from orca.backups.recovery_key import make_recovery_key
 from orca.config import decode_config
 from orca.errors import ConflictError, InvalidConfigError
 from orca.model.backups.views import BackupSection

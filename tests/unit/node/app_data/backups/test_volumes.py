@@ -14,7 +14,9 @@ import trio
 from consensus.state.commands import AdmitNode, ChangeSettings, ConfirmVolume, RaiseSchema
 from consensus.state.commands.volume_transfers import RemoveVolume
 from node.runtime.wasm.volume_backup import WasmVolumeData
-from orca.backups import is_of_volume, make_recovery_key, packed_files, read_backup, read_volume
+from orca.backups.archive import read_backup
+from orca.backups.recovery_key import make_recovery_key
+from orca.backups.volumes import is_of_volume, packed_files, read_volume
 from orca.errors import ConflictError, InvalidRequestError, NotFoundError
 from orca.model.ids import NodeId, ProjectName, RequestId, ServiceId
 from orca.model.spec.service import MountSpec, RuntimeKind
