@@ -31,7 +31,7 @@ PGBENCH = "while :; do pgbench -h named -U postgres -n -N -R 50 -T 3600 postgres
 def create_database(cluster, size_gb):
     first = cluster.live[0]
     database = example_database()
-    services = {"named": {**database, "volumes": [f"data:{PGDATA}"], "environment": {"POSTGRES_PASSWORD": "named"}}}
+    services = {"named": {**database, "volumes": [f"data:{PGDATA}"], "environment": {"POSTGRES_PASSWORD": "secret"}}}
     with cluster.placing_on(first):
         deploy(first, services, volumes={"data": {}})
     (replica,) = cluster.ready_replicas(DATABASE)
@@ -50,7 +50,7 @@ def create_database(cluster, size_gb):
                     "image": "postgres:15",
                     "command": ["sh", "-c", PGBENCH],
                     "tmpfs": PGDATA,
-                    "environment": {"PGPASSWORD": "named"},
+                    "environment": {"PGPASSWORD": "secret"},
                 }
             },
         )
