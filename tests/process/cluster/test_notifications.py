@@ -56,9 +56,14 @@ def check_errors_spread_over_all_nodes_raise_an_alert(cluster: Cluster) -> None:
     statuses = [status(node, digit) for node in cluster.nodes for digit in (b"5", b"2") * 4]
     assert statuses == [500, 200] * 12
     until(lambda: first.get("/v1/services/default/shop").json()["service"].get("degraded"), "it degrades", PATIENCE_S)
-    # A node that did not report its requests would add a sentence.
-    impact = "% of requests fail, only on /shop.\n"
-    until(lambda: impact in first.cli("alerts", "show", "shop").good().out, "all nodes are counted", PATIENCE_S)
+
+    def is_counted_everywhere():
+        (alert,) = first.get("/v1/alerts?service=default/shop").json()["alerts"]
+        # A node that did not report its requests would add a sentence.
+        return alert.get("impact", {}).get("text", "").endswith("% of requests fail, only on /shop.")
+
+    until(is_counted_everywhere, "all nodes are counted", PATIENCE_S)
+    assert "% of requests fail" in first.cli("alerts", "show", "shop").good().out
     first.cli("rm", "shop", "--yes").good()
     until(lambda: "error-surge" not in first.cli("alerts").out, "the alert ends with its service", PATIENCE_S)
 

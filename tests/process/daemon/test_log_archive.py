@@ -47,7 +47,8 @@ def test_replaced_and_crashed_replicas_stay_readable_after_the_service_is_remove
     assert [one["text"] for one in previous(node, f"&allocation={first['id']}&tail=1&redacted=true")] == [
         "key is [redacted]"
     ]
-    shown = node.cli("logs", first["id"][:6], "-n", "1").good().out
+    assert node.cli("logs", first["id"][:6], "-n", "1").good().out.endswith("| key is [redacted]\n")
+    shown = node.cli("logs", first["id"][:6], "-n", "1", "--show-secrets").good().out
     assert shown == f"shop/app.1 (revision 1, {first['id']}) | key is hunter2-value\n"
     assert node.cli("logs", "app.2", "-p").good().out == ""
 

@@ -39,7 +39,7 @@ def test_service_errors_raise_an_alert_and_its_metrics_are_charted(wasm_node: No
         until(lambda: "bad was autoscaled from 1 to 2" in node.cli("events").out, "the service scales up", PATIENCE_S)
     assert "(target 1 per replica)" in node.cli("why", "bad").good().out
     shown = node.cli("alerts", "show", "error-surge:default/bad").good().out
-    assert "impact: All requests fail, on /bad." in shown
+    assert "All requests fail, on /bad." in shown, shown
     assert "orca logs bad" in shown
     assert node.get("/v1/alerts?service=default/bad").json()["alerts"][0]["severity"] == "error"
 
