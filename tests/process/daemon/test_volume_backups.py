@@ -114,7 +114,15 @@ def test_files_that_never_hold_still_are_backed_up_at_one_instant(node: Node, tm
     until(lambda: (tmp_path / "z").stat().st_size > written, "the service has resumed")
 
 
-def test_file_that_is_mounted_by_itself_is_backed_up_and_restored_as_a_file(node: Node) -> None:
+@pytest.fixture
+def empty_node():
+    """The shared node still has the services and volumes of the tests above."""
+    with running_node() as node:
+        yield node
+
+
+def test_file_that_is_mounted_by_itself_is_backed_up_and_restored_as_a_file(empty_node: Node) -> None:
+    node = empty_node
     ledger = node.directory / "ledger.txt"
     ledger.write_text("first\n")
     ledger.chmod(0o640)

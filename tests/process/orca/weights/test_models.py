@@ -187,7 +187,7 @@ def test_download_that_was_killed_continues_where_it_stopped(tmp_path):
     (model_file,) = tmp_path.glob("*.gguf")
     assert model_file.read_bytes() == content
     assert starts[1] > 0
-    assert re.search(r"resuming at \d+ MiB of 24 MiB", second.stdout)
+    assert re.search(r"resuming at [\d.]+ [KM]iB of 24 MiB", second.stdout)
 
 
 def test_progress_counts_the_bytes_that_have_arrived(tmp_path):
