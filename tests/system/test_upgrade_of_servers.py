@@ -19,6 +19,7 @@ from tests.support.bundles import build_executable
 from tests.support.hosts.host import HOME
 from tests.support.hosts.releases import LAST_RELEASE, RELEASE_0_5, export_commit
 from tests.support.hosts.servers import fresh_servers, running_python, server_wheels
+from tests.support.local_cluster import allow_more_time
 from tests.support.wheels import pip_conf
 from tests.system.systemd_host import why_no_systemd_host
 
@@ -30,6 +31,8 @@ PROGRAM = f"{HOME}/.local/bin/orca"
 OLD_CLIENT = f'#!/bin/sh\nPYTHONPATH=/opt/released exec {sys.executable} -P -m orca "$@"\n'
 SYSTEM_PYTHON = "/var/local/bin/python3"
 """A link, as in Debian, and the first on a server's PATH."""
+FIRST_BUILD_S = 3600
+"""The first build of the last release on a machine compiles its llama.cpp, on cores that another scenario uses too."""
 
 
 @pytest.fixture(scope="module")
@@ -42,6 +45,7 @@ def init(cluster):
 
 
 def set_up_with_last_release(cluster):
+    allow_more_time(FIRST_BUILD_S)
     build_executable(cluster.workstation.path(PROGRAM), source=export_commit(LAST_RELEASE))
     init(cluster)
 
