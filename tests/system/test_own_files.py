@@ -15,7 +15,7 @@ pytestmark = pytest.mark.steps
 FIRST_START = """
 if [ ! -e /app/key ]; then
   mkdir -p /app/uploads; head -c 9 /dev/urandom | base64 >/app/key; chown 7:8 /app/key; chmod 600 /app/key
-  ln -s key /app/link; rm /bin/vi
+  ln -s key /app/link; chown 7 /bin/busybox; rm /bin/vi
 fi
 """
 SERVE = "exec httpd -f -p 8080 -h /app"
@@ -63,6 +63,7 @@ def test_files_of_a_project_that_fails_over_outlast_a_restart_a_switchover_and_a
     project.submit()
     service = "gallery/app"
     wait_for(lambda: "outside its volumes, in /app" in cluster.orca("status").out, "the key of a first start counts")
+    assert "/bin" not in cluster.orca("status").out, "a file of the image counts because of its new owner"
 
     files = upload(cluster, service, "before-restart")
     cluster.orca("restart", service)

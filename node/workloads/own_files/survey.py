@@ -5,6 +5,7 @@ app can do without it:
 
 - It is empty, as a lock is.
 - Its place or its name says so, by the Filesystem Hierarchy Standard or by a common convention.
+- It is the image's own, and only its owner or its permissions have changed.
 - It is configuration that a start has written: a file in /etc that is no secret.
 - A start has written it again, although the container had the files of its predecessor. A first start proves nothing,
   because it may have generated a key.
@@ -93,7 +94,7 @@ def survey_files(files: Iterable[OwnFile], start: Start, *, can_be_copied: bool 
         if not file.size_bytes or _is_configuration(file, start):
             continue
         changed_at_ms = max(changed_at_ms, file.changed_at_ms)
-        if _is_written_again(file, start):
+        if file.is_of_image or _is_written_again(file, start):
             continue
         is_writing = is_writing or file.changed_at_ms > start.ended_at_ms
         # Nobody can mount a volume at the root, so a file there stands for itself.

@@ -6,7 +6,7 @@
 import os
 import stat
 from collections import deque
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import datetime
@@ -15,6 +15,7 @@ from typing import Any, Final, NamedTuple
 
 import trio
 
+from node.runtime.docker.container.writable_layer import image_layers
 from orca.model.units import WallMs
 
 ENTRIES_MAX: Final = 200_000
@@ -24,12 +25,16 @@ _THREADS: Final = trio.CapacityLimiter(2)
 
 
 class OwnFile(NamedTuple):
-    """A regular file at `path` in the container. It `is_public` if every user may read it."""
+    """A regular file at `path` in the container. It `is_public` if every user may read it.
+
+    It `is_of_image` if it still has the image's contents, as after `chown` or `chmod`.
+    """
 
     path: str
     size_bytes: int
     changed_at_ms: WallMs
     is_public: bool = True
+    is_of_image: bool = False
 
 
 class Listing(NamedTuple):
@@ -59,7 +64,7 @@ class OwnFiles:
     def list_files(self, skipped: Collection[str] = ()) -> Listing:
         """Return the files, except for those in the `skipped` directories. It blocks; see `in_search_thread`."""
         if self.layer is not None:
-            return list_directory(self.layer, skipped)
+            return list_directory(self.layer, skipped, image_layers(self.container))
 
         # Other storage drivers mix the container's files with those of its image.
         process = Path("/proc", str(self.container["State"].get("Pid")))
@@ -81,14 +86,14 @@ async def in_search_thread[T](search: Callable[[], T]) -> T:
     return await trio.to_thread.run_sync(search, abandon_on_cancel=True, limiter=_THREADS)
 
 
-def list_directory(top: Path, skipped: Collection[str]) -> Listing:
-    """Return the regular files below `top`, without following links."""
+def list_directory(top: Path, skipped: Collection[str], image: Sequence[str] = ()) -> Listing:
+    """Return the regular files below `top`, without following links. `image` has the layers below it, topmost first."""
     skipped_paths = {path.rstrip("/") for path in skipped}
     files: list[OwnFile] = []
-    directories = deque([""])
+    directories = deque([("", image)])
     entries_seen = 0
     while directories:
-        directory = directories.popleft()
+        directory, layers = directories.popleft()
         for name, status in _entries(f"{top}{directory}/"):
             entries_seen += 1
             if entries_seen > ENTRIES_MAX:
@@ -97,12 +102,33 @@ def list_directory(top: Path, skipped: Collection[str]) -> Listing:
             if path in skipped_paths:
                 continue
             if stat.S_ISDIR(status.st_mode):
-                directories.append(path)
+                directories.append((path, _with_directory(layers, path)))
             elif stat.S_ISREG(status.st_mode):
                 # An app can set the time of modification, as an unpacked archive does, but not this one.
                 changed_at_ms = WallMs(status.st_ctime_ns // 1_000_000)
-                files.append(OwnFile(path, status.st_size, changed_at_ms, bool(status.st_mode & stat.S_IROTH)))
+                is_public = bool(status.st_mode & stat.S_IROTH)
+                files.append(OwnFile(path, status.st_size, changed_at_ms, is_public, _is_in(layers, path, status)))
     return Listing(tuple(files))
+
+
+def _with_directory(layers: Sequence[str], path: str) -> list[str]:
+    """Return the layers that have a directory at `path`. A link there must not lead the search to the host's files."""
+    return [layer for layer, status in _statuses(layers, path) if stat.S_ISDIR(status.st_mode)]
+
+
+def _is_in(layers: Sequence[str], path: str, own: os.stat_result) -> bool:
+    """Return whether the image has the same file. An overlay keeps the time of modification when it copies one up."""
+    for _, original in _statuses(layers, path):
+        is_same = (original.st_size, original.st_mtime_ns) == (own.st_size, own.st_mtime_ns)
+        return is_same and stat.S_ISREG(original.st_mode)
+    return False
+
+
+def _statuses(layers: Sequence[str], path: str) -> Iterator[tuple[str, os.stat_result]]:
+    """Yield each layer that has an entry at `path`, with its status."""
+    for layer in layers:
+        with suppress(OSError):
+            yield layer, os.lstat(layer + path)
 
 
 def _entries(directory: str) -> Iterator[tuple[str, os.stat_result]]:

@@ -53,6 +53,20 @@ async def find_layer(engine: Engine, container: Mapping[str, Any], data_root: st
     return await _mount_briefly(engine, container["Id"])
 
 
+def image_layers(container: Mapping[str, Any]) -> list[str]:
+    """Return the directories below a container's layer, topmost first; none if they are unknown. Blocks."""
+    if container["Driver"] != "overlayfs":
+        listed = ((container.get("GraphDriver") or {}).get("Data") or {}).get("LowerDir") or ""
+    else:
+        try:
+            mounts = Path(f"/proc/{container['State'].get('Pid')}/mountinfo").read_bytes()
+        except OSError:  # it does not run
+            return []
+        listed = _overlay_option(mounts, "/", "lowerdir")
+    # An engine may shorten a long list to paths from a directory that the mount does not name.
+    return listed.split(":") if listed.startswith("/") else []
+
+
 async def _mount_briefly(engine: Engine, container: str) -> Path | None:
     """Upload an empty archive, for the duration of which the engine mounts the container."""
     layer = None
@@ -77,6 +91,13 @@ async def _upper_directory(mountinfo: str, mount_point_end: str) -> Path | None:
         mounts = await trio.Path(mountinfo).read_bytes()
     except OSError:  # the process has just exited
         return None
+    directory = _overlay_option(mounts, mount_point_end, "upperdir")
+    return Path(directory) if directory else None
+
+
+def _overlay_option(mounts: bytes, mount_point_end: str, name: str) -> str:
+    """Return an option of the overlay whose mount point ends in that way, or an empty string."""
     end = re.escape(os.fsencode(mount_point_end))
-    found = re.search(rb"^(?:\S+ ){4}\S*" + end + rb" .* - overlay .*\bupperdir=([^,\s]+)", mounts, re.MULTILINE)
-    return None if found is None else Path(os.fsdecode(found[1]))
+    pattern = rb"^(?:\S+ ){4}\S*" + end + rb" .* - overlay .*\b" + name.encode() + rb"=([^,\s]+)"
+    found = re.search(pattern, mounts, re.MULTILINE)
+    return "" if found is None else os.fsdecode(found[1])

@@ -1,5 +1,7 @@
 """Which files outside the volumes count as data, and who is told about them."""
 
+import os
+import shutil
 from types import SimpleNamespace
 
 import pytest
@@ -184,3 +186,27 @@ def test_status_and_doctor_name_the_directory_and_a_switchover_does_if_it_would_
     assert len(warnings) == len(view.losses_of_a_move) == is_immovable
     for text in (*view.notices, *view.losses_of_a_move, finding.message, *warnings, forecast.message):
         assert "outside its volumes, in /srv/orders" in text
+
+
+def test_file_of_the_image_with_other_permissions_is_no_data_but_a_rewritten_one_is(tmp_path):
+    """An overlay copies a file into the container's layer for a `chown`, as MariaDB's first start does."""
+    top, base, layer, host = (tmp_path / name for name in ("top", "base", "layer", "host"))
+    for directory in ("plugin", "rewritten", "replaced"):
+        (base / directory).mkdir(parents=True)
+        (base / directory / "file").write_text("image")
+        os.utime(base / directory / "file", (1000, 1000))
+    shutil.copytree(base, layer)
+    (layer / "plugin/file").chmod(0o700)
+    (layer / "rewritten/file").write_text("other")
+    (top / "replaced").mkdir(parents=True)
+    (top / "replaced/file").write_text("a later layer of the image")
+    shutil.copytree(base / "plugin", host)
+    shutil.copytree(host, layer / "linked")
+    (top / "linked").symlink_to(host)
+
+    listing = list_directory(layer, (), [str(top), str(base)])
+
+    survey = survey_files(listing.files, Start(0, 0))
+    assert survey.directories == ("/linked", "/replaced", "/rewritten")
+    only_of_image = survey_files([file for file in listing.files if file.is_of_image], Start(0, 0))
+    assert (only_of_image.has_lasting_files, only_of_image.is_writing) == (True, False)
