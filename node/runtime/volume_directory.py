@@ -29,6 +29,8 @@ _SEAL: Final = ".seal"
 """The suffix of the file next to a staged copy that says which refresh completed it, and whether it had data."""
 _GIT_IGNORE: Final = ".gitignore"
 """Keeps `git add` from committing the data that is set aside next to a bind in a checkout."""
+_MOUNT_POINTS_MAX: Final = 100
+"""More empty entries than this are an app's data."""
 
 
 class VolumeDirectory:
@@ -62,6 +64,26 @@ class VolumeDirectory:
             return self.path.exists() and self.path.stat().st_size > 0
         with os.scandir(self.path) as entries:
             return any(one.name not in PLACEHOLDERS for one in entries)
+
+    def has_contents(self) -> bool:
+        """Return whether it holds more than mount points: the empty files and directories of mounts inside it.
+
+        Docker makes those whenever it opens a container's files, even if the container never starts.
+        """
+        pending = [self.path] if self.has_data() else []
+        for _ in range(_MOUNT_POINTS_MAX):
+            if not pending:
+                return False
+            path = pending.pop()
+            try:
+                found = path.lstat()
+                if stat.S_ISDIR(found.st_mode):
+                    pending += (child for child in path.iterdir() if child.name != COPIES)
+                elif found.st_size or not stat.S_ISREG(found.st_mode):
+                    return True
+            except FileNotFoundError:  # an app is working in it
+                return True
+        return True
 
     def last_change_ms(self) -> int | None:
         """Return the newest change time of the data, which programs cannot set; None without data."""

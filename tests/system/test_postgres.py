@@ -177,7 +177,9 @@ def test_ending_replication_keeps_the_copy_of_the_primary(cluster, ledger):
     if (view := ledger.view())["primary"] == view["members"][0]["node"]:
         cluster.orca("switchover", SERVICE)
     primary = ledger.settle()
-    assert "standbys are removed" in ledger.deploy(**{"x-orca": {}}).err
+    ledger.database |= {"x-orca": {}}
+    assert "ends the Postgres standbys" in ledger.attempt().err
+    assert "standbys are removed" in ledger.attempt("--yes").good().err
     assert [one.host for one in cluster.ready_replicas(SERVICE)] == [primary]
     assert owners(cluster, VOLUME) == [primary.name]
     ledger.check()

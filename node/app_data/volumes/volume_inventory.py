@@ -33,7 +33,7 @@ class InventoryRequest(msgspec.Struct, frozen=True, kw_only=True):
 class FoundVolume(msgspec.Struct, frozen=True, kw_only=True):
     """A volume on one node. `containers` use it without belonging to Orca.
 
-    It `is_lost` if it no longer has its recorded fingerprint, and `is_empty` if it is known to have no files. These
+    It `is_lost` if it no longer has its recorded fingerprint, and `is_empty` if it is known to have no contents. These
     three are set only if the request names the volume.
     """
 
@@ -107,9 +107,9 @@ async def list_local_volumes(
 
 
 def _are_empty(places: Iterable[LocalVolume]) -> bool:
-    """Return whether none of a volume's places has files. One that this node cannot read may have some. Blocks."""
+    """Return whether none of a volume's places has contents. One that this node cannot read may. Blocks."""
     for place in places:
         is_readable = place.docker is None or (place.docker.is_plain and place.is_accessible)
-        if not is_readable or place.directory.has_data():
+        if not is_readable or place.directory.has_contents():
             return False
     return True

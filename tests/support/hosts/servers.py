@@ -7,7 +7,6 @@ import shlex
 import shutil
 import subprocess
 import sys
-import sysconfig
 import uuid
 from pathlib import Path
 
@@ -61,14 +60,13 @@ DOCKER_UNIT = "[Service]\nType=notify\nTimeoutStartSec=0\nDelegate=yes\nKillMode
 
 @functools.cache
 def laptop_wheels(lock=NODE):
-    return node_wheels(sysconfig.get_python_version(), ROOT / lock)
+    return node_wheels(lock=ROOT / lock)
 
 
 @functools.cache
 def server_wheels(lock):
     """Return the wheels of an earlier release, for the host's own Python."""
-    script = "import sysconfig; print(sysconfig.get_python_version())"
-    return node_wheels(subprocess.check_output(["/usr/bin/python3", "-c", script], text=True).strip(), lock)
+    return node_wheels("/usr/bin/python3", lock)
 
 
 class Server(Host):

@@ -119,3 +119,19 @@ def test_symlink_in_place_of_the_copies_directory_is_not_followed(tmp_path):
     with pytest.raises(PermissionError):
         VolumeDirectory(tmp_path / "data").delete_copy("move")
     assert (tmp_path / "other/move").exists()
+
+
+@pytest.mark.parametrize(
+    ("files", "has_contents"),
+    [
+        ({}, False),
+        ({"app.cfg": "", "conf.d/extra.cfg": ""}, False),
+        ({"app.cfg": "", "conf.d/extra.cfg": "x"}, True),
+        ({f"seen/{number}": "" for number in range(200)}, True),
+    ],
+)
+def test_mount_points_that_docker_leaves_in_a_volume_are_no_contents(tmp_path, files, has_contents):
+    for name, text in files.items():
+        (tmp_path / name).parent.mkdir(exist_ok=True)
+        (tmp_path / name).write_text(text)
+    assert VolumeDirectory(tmp_path).has_contents() is has_contents
