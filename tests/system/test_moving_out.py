@@ -116,9 +116,10 @@ def manual(heading):
 
 
 def network_state(host):
-    """Return the host's rules, routes, addresses and networks, without counters and built-in chains."""
+    """Return the host's rules, routes, addresses and networks, without counters and built-in tables and chains."""
     lines = host.run("sh", "-c", NETWORK_STATE).good().out.splitlines()
-    own = (line for line in lines if not re.match(r"#|\*|COMMIT|:\S+ (ACCEPT|DROP)", line))
+    built_in = r"#|\*|COMMIT|:\S+ (ACCEPT|DROP)|table ip6? (filter|nat|mangle|raw)$"
+    own = (line for line in lines if not re.match(built_in, line))
     # Docker's own bridge gets a new link-local address at each boot.
     return {line for line in own if "docker0" not in line and "fe80" not in line}
 

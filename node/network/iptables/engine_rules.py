@@ -127,13 +127,20 @@ def _restriction_commands(saved: EngineRules, current: EngineRules) -> Iterator[
     pending = [_USER_CHAIN]
     while pending:
         chain = pending.pop()
-        if chain in saved.filters and chain not in lost and not current.filters.get(chain):
+        is_emptied = all(map(_is_automatic, current.filters.get(chain, ())))
+        if chain in saved.filters and chain not in lost and is_emptied:
             lost.append(chain)
             pending += (rule.option("-j") or rule.option("-g") for rule in saved.filters[chain])
 
     yield from (f"-N {chain}" for chain in lost if chain != _USER_CHAIN and chain not in current.filters)
     for chain in lost:
+        yield from (f"-D {chain} {rule.text}" for rule in current.filters.get(chain, ()))
         yield from (f"-A {chain} {rule.text}" for rule in saved.filters[chain])
+
+
+def _is_automatic(rule: Rule) -> bool:
+    """Orca and Docker may each put a rule back into `DOCKER-USER` first. It must not pass for the reload's choice."""
+    return rule.chain == _USER_CHAIN and (rule.text == "-j RETURN" or rule.text.startswith("-j ORCA-"))
 
 
 def _chain_commands(rules: list[Rule], present: set[Rule]) -> Iterator[str]:

@@ -95,10 +95,11 @@ def test_single_replica_can_bind_to_its_own_name(client):
 @pytest.mark.parametrize("index", [0, 1], ids=["same host", "other host"])
 def test_open_connection_is_drained_while_new_ones_go_to_the_successor(hosts, host, client, index):
     name, target = f"slow{index}", hosts[index]
-    host.deploy(echo(name, node=target.name, more='drain_timeout = "5m"'))
+    port = f"port = {PORT}"  # without one, the only replica is a worker's, and stops before its successor starts
+    host.deploy(echo(name, node=target.name, more=f'{port}\ndrain_timeout = "5m"'))
     address = client.resolve(name)
     with client.session(address) as (connection, (_, old)):
-        host.deploy(echo(name, "two", node=target.name), "--detach")
+        host.deploy(echo(name, "two", node=target.name, more=port), "--detach")
         until(lambda: all(client.version(address) == "two" for _ in range(30)), "only the successor is chosen")
         pause(2)  # longer than the stop timeout
         assert echoes(connection)

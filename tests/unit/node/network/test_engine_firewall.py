@@ -88,6 +88,19 @@ def test_restrictions_return_with_their_chains_unless_the_reload_has_replaced_th
     assert commands.splitlines() == ["*filter", *restored, "-I FORWARD 1 -j DOCKER-USER", "COMMIT"]
 
 
+@pytest.mark.parametrize("automatic", ["-j ORCA-FWD-0A300000", "-j RETURN"])
+def test_restrictions_return_although_orca_or_docker_has_put_its_own_rule_back_first(automatic):
+    """Otherwise the published ports would open again for every client."""
+    chain = "*filter\n:DOCKER-USER - [0:0]\n"
+    restriction = "-A DOCKER-USER -s 192.0.2.1/32 -j DROP"
+    saved = read_engine_rules(f"{chain}-A FORWARD -j DOCKER-USER\n{restriction}\n-A DOCKER-USER {automatic}\n")
+    current = read_engine_rules(f"{chain}-A DOCKER-USER {automatic}\n")
+
+    commands = restore_input(saved, current, []).splitlines()
+
+    assert commands[1:4] == [f"-D DOCKER-USER {automatic}", restriction, f"-A DOCKER-USER {automatic}"]
+
+
 def test_port_of_a_container_that_has_gone_is_not_sent_to_the_next_owner_of_its_address():
     other = PublishedPort(protocol="tcp", host_port=9090, address="10.48.1.2", port=81)
     assert "--dport" not in restore_input(SAVED, NOTHING, [other])
