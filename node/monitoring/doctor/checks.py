@@ -38,6 +38,7 @@ def find_problems(nodes: Sequence[NodeExamination]) -> tuple[Finding, ...]:
     found = [
         *_missing(nodes, reports, names),
         *_links(addressed, names),
+        *_latencies(addressed, names),
         *_paths(addressed, names),
         *_clocks(nodes),
         *(finding for report in reports for finding in _node_findings(report)),
@@ -157,14 +158,6 @@ def _links(reports: Sequence[NodeReport], names: dict[NodeId, str]) -> Iterator[
                     mend=_link_fix(present[peer], link),
                     cause=_link_cause(link),
                 )
-            if link.rtt_ms is not None and link.rtt_ms > RTT_WARNING_MS:
-                yield Finding(
-                    severity=Severity.WARNING,
-                    subject=names[node],
-                    message=(f"has a {link.rtt_ms:.0f} ms round trip to {names.get(peer, peer)} over {kind.value}"),
-                    mend='set `[gossip] profile = "wan"` on all nodes if this latency is expected',
-                    cause="latency",
-                )
             continue
         if peer not in present:
             continue  # an unreachable peer is reported separately
@@ -178,6 +171,25 @@ def _links(reports: Sequence[NodeReport], names: dict[NodeId, str]) -> Iterator[
             mend=_link_fix(present[peer], link),
             cause=_link_cause(link),
         )
+
+
+def _latencies(reports: Sequence[NodeReport], names: dict[NodeId, str]) -> Iterator[Finding]:
+    """Report the distant peers. The fastest probe counts, because a busy node can only make a probe slower."""
+    for report in reports:
+        fastest_ms: dict[NodeId, float] = {}
+        for link in report.links:
+            if link.rtt_ms is not None:
+                fastest_ms[link.peer] = min(link.rtt_ms, fastest_ms.get(link.peer, link.rtt_ms))
+
+        for peer, rtt_ms in fastest_ms.items():
+            if rtt_ms > RTT_WARNING_MS:
+                yield Finding(
+                    severity=Severity.WARNING,
+                    subject=names[report.node],
+                    message=f"has a {rtt_ms:.0f} ms round trip to {names.get(peer, peer)}",
+                    mend='set `[gossip] profile = "wan"` on all nodes if this latency is expected',
+                    cause="latency",
+                )
 
 
 def _link_name(kind: LinkKind) -> str:

@@ -44,10 +44,10 @@ async def ping_tcp(peer: str, address: Address, codec: PacketCodec) -> tuple[flo
     """Ping `peer` over TCP. Return the round-trip time in milliseconds, or None and the reason."""
     reader = StreamReader(codec)
     sequence = secrets.randbits(32)
-    began = trio.current_time()
     try:
         with trio.fail_after(TRY_S):
             async with await _connect(address) as stream:
+                began = trio.current_time()  # the connection has taken a round trip of its own
                 await stream.send_all(encode_stream(Ping(sequence=sequence, node=peer), codec))
                 while data := await stream.receive_some(_RECEIVE_BYTES):
                     message = reader.feed(bytes(data))

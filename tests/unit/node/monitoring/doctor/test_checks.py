@@ -259,3 +259,15 @@ def test_failing_model_is_a_warning_and_an_untested_one_is_a_note():
     assert (finding.severity, finding.subject) == (Severity.WARNING, "node2")
     assert finding.message.endswith("the reason")
     assert "`orca model get --local '/models/my model.gguf'`" in finding.mend
+
+
+@pytest.mark.parametrize(
+    ("times_ms", "messages"), [((45, 184, 160), []), ((170, 184, 160), ["has a 160 ms round trip to node2"])]
+)
+def test_peer_is_distant_only_if_every_probe_is_slow(times_ms, messages):
+    links = [
+        msgspec.structs.replace(link(IDS[1], kind), rtt_ms=rtt_ms)
+        for kind, rtt_ms in zip(LinkKind, times_ms, strict=True)
+    ]
+    findings = find_problems(cluster(n1={"links": tuple(links)}))
+    assert [finding.message for finding in findings] == messages
