@@ -178,8 +178,8 @@ def test_ending_replication_keeps_the_copy_of_the_primary(cluster, ledger):
         cluster.orca("switchover", SERVICE)
     primary = ledger.settle()
     ledger.database |= {"x-orca": {}}
-    assert "ends the Postgres standbys" in ledger.attempt().err
-    assert "standbys are removed" in ledger.attempt("--yes").good().err
+    assert "needs your consent" in ledger.attempt().err
+    assert "ends the Postgres standbys" in ledger.attempt("--yes").good().err
     assert [one.host for one in cluster.ready_replicas(SERVICE)] == [primary]
     assert owners(cluster, VOLUME) == [primary.name]
     ledger.check()

@@ -24,7 +24,7 @@ from tests.support.commands import Finished
 from tests.support.hosts.cluster import wait_for
 from tests.support.hosts.host import HOME, INSTALLATION, WAIT_S
 from tests.support.hosts.network import entered
-from tests.support.hosts.releases import LAST_RELEASE, PACKAGES, RELEASE_0_1, export_commit
+from tests.support.hosts.releases import LAST_RELEASE, PACKAGES, RELEASE_0_1, export_commit, export_file
 from tests.support.hosts.servers import PASSWORD, USER, fresh_servers, running_python, server_wheels
 from tests.support.hosts.writer import Writer
 from tests.support.http_client import request
@@ -629,7 +629,7 @@ def test_released_node_installed_by_hand_is_put_back_and_then_upgraded(cluster, 
     install_by_hand(host, RELEASE_0_1)
     host.run("python3", "-m", "venv", "--without-pip", "/opt/orca/.venv").good()
     (site,) = host.path("/opt/orca/.venv/lib").glob("*/site-packages")
-    for wheel in server_wheels(export_commit(LAST_RELEASE) / ".ci/constraints-node.txt").iterdir():
+    for wheel in server_wheels(export_file(LAST_RELEASE, ".ci/constraints-node.txt")).iterdir():
         shutil.unpack_archive(wheel, site, "zip")
     (site / "orca.pth").write_text("/opt/orca\n")
     host.run(old, "-m", "orca", "up", "--install", "--label", "disk=ssd").good()

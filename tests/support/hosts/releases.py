@@ -55,3 +55,13 @@ def export_commit(commit):
         except OSError:  # another process was faster
             shutil.rmtree(partial)
     return directory
+
+
+def export_file(commit, path):
+    """Return a cached copy of a file of `commit` that is in none of its packages."""
+    copy = export_commit(commit) / path
+    if not copy.exists():
+        content = subprocess.run(["git", "show", f"{commit}:{path}"], cwd=ROOT, capture_output=True, check=True).stdout
+        copy.parent.mkdir(parents=True, exist_ok=True)
+        copy.write_bytes(content)
+    return copy
