@@ -139,7 +139,7 @@ def read_setup() -> dict[str, Any]:
     """Return the content of `SETUP_FILE`; empty if there is none."""
     try:
         return dict(json.loads(SETUP_FILE.read_bytes()))
-    except FileNotFoundError, TypeError, ValueError:
+    except (FileNotFoundError, TypeError, ValueError):
         return {}
 
 
