@@ -19,7 +19,8 @@ TUNNEL = """
     init: true
     entrypoint: [sh, -c, 'install -m 600 /key /tmp/key; while :; do "$$@"; sleep 1; done', sh]
     command: >
-      ssh -N -R {port}:isso:8080 -i /tmp/key -o StrictHostKeyChecking=accept-new -o ExitOnForwardFailure=yes {server}
+      ssh -N -R {port}:isso:8080 -i /tmp/key -o StrictHostKeyChecking=accept-new -o ExitOnForwardFailure=yes
+      -o UserKnownHostsFile=/tmp/known_hosts {server}
     configs: [key]
     x-orca:
       ingress: {{}}
@@ -28,6 +29,7 @@ TUNNEL = """
 configs:
   key: {{ file: ./key }}
 """
+"""In its usual place, `known_hosts` would be data outside the volumes, and the project only partly protected."""
 SSHD_CONFIG = """
 HostKey {key}
 AuthorizedKeysFile {key}.pub
