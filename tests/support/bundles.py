@@ -41,6 +41,13 @@ def engine_archive():
         return obtain(own_engine(), lambda _: None)
 
 
+def dependency_archives():
+    """Return the parts with Python and the dependencies for this machine, which take a minute or more to assemble."""
+    with one_builder():
+        parts = required_parts(pack_release(), PLATFORM)
+        return [obtain(part, lambda _: None) for part in parts if part.work]
+
+
 def unpack_release(platform, directory):
     """Unpack the working tree's release without its engine, and return its Python, which may need an emulator."""
     directory.mkdir(parents=True)

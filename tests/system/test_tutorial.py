@@ -76,7 +76,7 @@ FAULTS = """\
 
 @pytest.fixture(scope="module")
 def machines():
-    with fresh_servers(3) as made:
+    with fresh_servers(3, has_parts=False) as made:
         yield made
 
 
@@ -426,9 +426,7 @@ def test_ci_deploys_without_a_context(cluster, laptop):
 def test_model_is_shared_with_every_node_and_runs_there(cluster, laptop, tmp_path):
     model = import_folder(TinyModel().write(tmp_path / "tiny"), tmp_path / "models")
     shutil.copy(model, laptop.path("/tmp/tiny.gguf"))
-    # This saves the minutes in which the laptop would compile the same part.
-    laptop.path(f"{HOME}/.cache/orca/parts").mkdir(parents=True, exist_ok=True)
-    shutil.copy(engine_archive(), laptop.path(f"{HOME}/.cache/orca/parts"))
+    laptop.keep_parts([engine_archive()])
 
     assert "copy tiny.gguf (" in laptop.orca("model", "get", "/tmp/tiny.gguf", "--yes").good().err
 

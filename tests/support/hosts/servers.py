@@ -13,7 +13,7 @@ from pathlib import Path
 import psutil
 from uv import find_uv_bin
 
-from tests.support.bundles import input_mirror
+from tests.support.bundles import dependency_archives, input_mirror
 from tests.support.constraints import BUILD, NODE
 from tests.support.hosts.cluster import Cluster, powered_off_cluster, wait_for
 from tests.support.hosts.engines import current_docker
@@ -263,6 +263,13 @@ class Laptop(Host):
     def orca(self, *words, stdin=""):
         return self.run("orca", *words, stdin=stdin)
 
+    def keep_parts(self, archives):
+        """Put these parts of a release into its cache, so that no command spends its time limit on assembling them."""
+        cache = self.path(f"{HOME}/.cache/orca/parts")
+        cache.mkdir(parents=True, exist_ok=True)
+        for archive in archives:
+            shutil.copy(archive, cache)
+
     def install(self, release):
         super().install(release)
         clone = self.path(INSTALLATION)
@@ -281,12 +288,17 @@ class Laptop(Host):
 
 
 @contextlib.contextmanager
-def fresh_servers(count, *, last_kind=Server, has_disks=False):
-    """Yield a laptop and booted servers. All know each other by name, and the client's namespace as ca.example.com."""
+def fresh_servers(count, *, last_kind=Server, has_disks=False, has_parts=True):
+    """Yield a laptop and booted servers. All know each other by name, and the client's namespace as ca.example.com.
+
+    Without `has_parts`, the laptop assembles Python and the dependencies for the servers, as a new user's does.
+    """
     engines, kinds = [*[current_docker()] * count, None], [*[Server] * (count - 1), last_kind, Laptop]
     with powered_off_cluster(engines, has_registry=True, has_disks=has_disks, kinds=kinds) as made:
         *servers, laptop = made.hosts
         made.provision([laptop], working_tree())
+        if has_parts:
+            laptop.keep_parts(dependency_archives())
         key = laptop.path("/root/.ssh/id_ed25519")
         key.parent.mkdir()
         subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key], check=True)
