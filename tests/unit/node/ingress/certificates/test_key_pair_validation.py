@@ -20,12 +20,12 @@ from tests.support.certificates import TestAuthority, pem_of_key
 from tests.support.consensus.desired_state import make_spec
 
 AUTHORITY = TestAuthority()
-NOW_MS = SystemClock().wall()
+CLOCK = SystemClock()
 
 
-def refusal(certificate: bytes, key: bytes, *domains: str, at_ms: int = NOW_MS) -> str:
+def refusal(certificate: bytes, key: bytes, *domains: str, after_ms: int = 0) -> str:
     with pytest.raises(InvalidRequestError) as refused:
-        read_pair(certificate, key, domains or ("a.example",), WallMs(at_ms))
+        read_pair(certificate, key, domains or ("a.example",), WallMs(CLOCK.wall() + after_ms))
     return refused.value.message
 
 
@@ -34,7 +34,8 @@ def test_valid_key_pair_is_served_only_for_the_domains_of_its_service(
     key: ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey | None,
 ) -> None:
     certificate, private = AUTHORITY.certify("a.example", "*.b.example", "other.example", key=key)
-    pair = read_pair(certificate + AUTHORITY.pem, private, ("a.example", "x.b.example", "*.b.example"), NOW_MS)
+    domains = ("a.example", "x.b.example", "*.b.example")
+    pair = read_pair(certificate + AUTHORITY.pem, private, domains, CLOCK.wall())
     assert pair.chain.names == ("a.example", "x.b.example", "*.b.example")
     assert pair.chain.pem.count(b"BEGIN CERTIFICATE") == 2
     assert pair.chain.pem.startswith(b"-----BEGIN PRIVATE KEY")
@@ -56,7 +57,7 @@ def test_mismatched_certificate_is_reported() -> None:
 
 def test_validity_period_is_checked() -> None:
     certificate, key = AUTHORITY.certify("a.example", ends=timedelta(hours=1))
-    assert "expired at 20" in refusal(certificate, key, at_ms=NOW_MS + 3 * 3_600_000)
+    assert "expired at 20" in refusal(certificate, key, after_ms=3 * 3_600_000)
     later, its_key = AUTHORITY.certify("a.example", begins=timedelta(hours=2))
     assert "not valid until 20" in refusal(later, its_key)
 
@@ -97,8 +98,8 @@ def test_deploy_reports_certificate_problems_by_service_and_skips_unreadable_one
     good = make_spec("web", routes=(RouteSpec(domain="a.example"),), ingress=tls)
     bad = make_spec("other", routes=(RouteSpec(domain="b.example"),), ingress=tls)
     values = {SecretId("default/crt"): certificate, SecretId("/key"): key}
-    check_pairs(ClusterState(), (good, make_spec("plain")), values.get, values, NOW_MS)
-    check_pairs(ClusterState(), (bad,), lambda _: None, values, NOW_MS)
+    check_pairs(ClusterState(), (good, make_spec("plain")), values.get, values, CLOCK.wall())
+    check_pairs(ClusterState(), (bad,), lambda _: None, values, CLOCK.wall())
     with pytest.raises(InvalidSpecError, match=r"other: the certificate is for a\.example, not for b") as refused:
-        check_pairs(ClusterState(), (good, bad), values.get, values, NOW_MS)
+        check_pairs(ClusterState(), (good, bad), values.get, values, CLOCK.wall())
     assert [problem.key for problem in refused.value.problems] == ["services[1].ingress.tls"]
