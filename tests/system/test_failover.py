@@ -400,6 +400,9 @@ def test_restore_to_just_after_a_restore_does_not_bring_back_what_that_removed(c
         cluster.orca("restore", "twice", "--at", datetime.fromtimestamp(at_s, UTC).isoformat(), "--yes")
         return set(cluster.orca("exec", "twice/app", "--", "ls", "/data").out.split())
 
+    # A patch confirms a small write, and the snapshot that a restore needs follows up to two seconds later.
+    wait_for(lambda: files.find(owner, "snapshots", "first", "-print"), "a snapshot has the first file")
+
     # Of the snapshots within the same ten seconds, only the last and the pinned ones stay.
     pause(10 - time.time() % 10)
     before_mistake_s = time.time()
