@@ -139,9 +139,7 @@ def _keep_logs(report):
     if not logs:
         return
     directory = failure_logs.save(logs, f"{report.nodeid}-{report.when}")
-    # A high load tells a starved node from a stuck one.
-    load = f"load average: {os.getloadavg()[0]:.1f} on {os.cpu_count()} cores"
-    report.sections.append((f"logs in {directory}; {load}", failure_logs.tails(logs)))
+    report.sections.append((f"logs in {directory}; {failure_logs.machine_load()}", failure_logs.tails(logs)))
 
 
 @pytest.hookimpl(wrapper=True)

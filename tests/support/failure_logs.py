@@ -11,6 +11,8 @@ import shutil
 import traceback
 from dataclasses import dataclass
 
+import psutil
+
 from tests.support.paths import ROOT
 
 DIRECTORY = ROOT / "build" / "test-logs"
@@ -111,3 +113,10 @@ def save(logs, test_name):
 def tails(logs):
     """Return the end of each log under a heading."""
     return "".join(f"---- end of {name}.log\n{text[-TAIL_CHARACTERS:]}\n" for name, text in logs.items() if text)
+
+
+def machine_load():
+    """Describe the use of the cores and the memory, which tells a starved node from a stuck one."""
+    memory = psutil.virtual_memory()
+    load = f"load average: {os.getloadavg()[0]:.1f} on {os.cpu_count()} cores"
+    return f"{load}; memory: {memory.available / 2**30:.1f} of {memory.total / 2**30:.1f} GiB available"

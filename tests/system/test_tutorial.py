@@ -76,7 +76,8 @@ FAULTS = """\
 
 @pytest.fixture(scope="module")
 def machines():
-    with fresh_servers(3, has_parts=False) as made:
+    """With disks, the pools' reserved space takes no memory, and a power cut loses what was not synced."""
+    with fresh_servers(3, has_disks=True, has_parts=False) as made:
         yield made
 
 
