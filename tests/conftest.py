@@ -62,12 +62,15 @@ def pytest_addoption(parser):
 def pytest_configure(config):
     """Hide the installed language model, or every node with an alert would load it.
 
-    Also restore SIGINT, which a script ignores in its background jobs: the programs that tests start must receive it.
+    The programs that tests start must also receive the signals that are sent to them. They would inherit an ignored
+    SIGINT from a script's background job, and an ignored SIGHUP from `nohup`. They do not inherit a handler.
     """
     os.environ.setdefault(INSTALLED_MODEL, str(find_model(os.environ) or ""))
     os.environ["ORCA_MODELS_DIR"] = os.devnull
     if signal.getsignal(signal.SIGINT) == signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.default_int_handler)
+    if signal.getsignal(signal.SIGHUP) == signal.SIG_IGN:
+        signal.signal(signal.SIGHUP, lambda *_: None)
     if results := config.getoption("results"):
         config.pluginmanager.register(ResultWriter(results))
 

@@ -37,6 +37,7 @@ def test_children_of_a_tool_and_its_files_end_with_orca(tmp_path, ending):
         assert is_running(child)
         orca.send_signal(ending)
 
+    assert orca.returncode == -ending
     until(lambda: not is_running(child) and not Path(scratch).exists(), "nothing is left")
 
 
