@@ -59,18 +59,19 @@ def pytest_addoption(parser):
     parser.addoption("--results", type=Path, help="append the result of each test file to this file")
 
 
-def pytest_configure(config):
-    """Hide the installed language model, or every node with an alert would load it.
+def _let_children_receive_signals():
+    """Handle SIGINT and SIGHUP if they are ignored. A child inherits an ignored signal, but not a handler."""
+    if signal.getsignal(signal.SIGINT) == signal.SIG_IGN:  # in a script's background job
+        signal.signal(signal.SIGINT, signal.default_int_handler)
+    if signal.getsignal(signal.SIGHUP) == signal.SIG_IGN:  # under nohup, where this process should survive it
+        signal.signal(signal.SIGHUP, lambda *_: None)
 
-    The programs that tests start must also receive the signals that are sent to them. They would inherit an ignored
-    SIGINT from a script's background job, and an ignored SIGHUP from `nohup`. They do not inherit a handler.
-    """
+
+def pytest_configure(config):
+    """Hide the installed language model, or every node with an alert would load it."""
     os.environ.setdefault(INSTALLED_MODEL, str(find_model(os.environ) or ""))
     os.environ["ORCA_MODELS_DIR"] = os.devnull
-    if signal.getsignal(signal.SIGINT) == signal.SIG_IGN:
-        signal.signal(signal.SIGINT, signal.default_int_handler)
-    if signal.getsignal(signal.SIGHUP) == signal.SIG_IGN:
-        signal.signal(signal.SIGHUP, lambda *_: None)
+    _let_children_receive_signals()
     if results := config.getoption("results"):
         config.pluginmanager.register(ResultWriter(results))
 
