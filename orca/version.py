@@ -18,4 +18,4 @@ upgraded one node at a time. The rules:
 `tests/recorded` holds the previous release's messages and checks the current code against them.
 """
 
-VERSION = "0.7.0"
+VERSION = "0.8.0"

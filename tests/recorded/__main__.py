@@ -26,6 +26,7 @@ from consensus.state.commands import (
     WrapDataKey,
     encode_command,
 )
+from consensus.state.commands.base import SCHEMA
 from consensus.state.snapshot import encode_snapshot
 from consensus.subgroup import RecoveryStatus
 from gossip.facts import frames as facts
@@ -72,6 +73,7 @@ from orca.model.spec.service import RuntimeKind
 from orca.model.units import Bytes, MilliCpu, WallMs
 from orca.version import VERSION
 from tests.recorded.app_data_messages import of_app_data
+from tests.recorded.file_messages import own_file_messages, tracked_file_messages
 from tests.recorded.gate_messages import gate_messages
 from tests.recorded.node_messages import firewall_messages, role_and_health_facts, session_messages, update_messages
 from tests.recorded.recordings import PEERS, READERS, Piece, load, meaning, save
@@ -230,13 +232,15 @@ def of_errands() -> Iterator[Piece]:
 
 
 def of_features() -> Iterator[Piece]:
-    """The messages that `gate_messages` and `node_messages` list."""
+    """The messages that `gate_messages`, `node_messages` and `file_messages` list."""
     sources = (
         gate_messages(),
         update_messages(),
         role_and_health_facts(FACTS),
         firewall_messages(),
         session_messages(),
+        tracked_file_messages(),
+        own_file_messages(),
     )
     for source in sources:
         for kind, name, message in source:
@@ -246,8 +250,8 @@ def of_features() -> Iterator[Piece]:
 def of_state() -> Iterator[Piece]:
     cluster = Cluster()
     said: tuple[Command, ...] = (
-        AdmitNode(node=NODE, name="one", at_ms=AT, addresses=NodeAddresses(mesh="10.0.0.1:6881"), schema=1),
-        AdmitNode(node=OTHER, name="two", at_ms=AT, schema=1),
+        AdmitNode(node=NODE, name="one", at_ms=AT, addresses=NodeAddresses(mesh="10.0.0.1:6881"), schema=SCHEMA),
+        AdmitNode(node=OTHER, name="two", at_ms=AT, schema=SCHEMA),
         LabelNode(**STAMP, node=NODE, labels={"disk": "ssd"}),
         ScaleService(**STAMP, service=ServiceId("default/web"), replicas=3),
         ChangeSettings(**STAMP, gossip_key_version=2),

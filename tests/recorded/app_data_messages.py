@@ -10,7 +10,7 @@ from node.app_data.backups.repository.catalog import Part
 from node.app_data.backups.repository.wal_positions import Mark, Replay
 from node.app_data.history.rpc import FindSnapshot, FoundSnapshot, HistoryReply, ListSnapshots, PinForRelease
 from node.app_data.pool.history_record import Entry, History, Pin
-from node.app_data.replication.messages import Inventory, Offer
+from node.app_data.replication.messages import Increment, Inventory, Offer
 from orca.model.failover.reports import ChangeReport, CopyFault, CopyReport, PoolReport, SnapshotId
 from orca.model.failover.settings import WriteHold
 from orca.model.nodes.facts import NodeFacts
@@ -39,6 +39,11 @@ def failover_messages():
     )
     yield "snapshot_offer", "snapshot", offer
     yield "snapshot_offer", "comparison", msgspec.structs.replace(offer, is_comparison=True)
+    patch = Increment(snapshot=SnapshotId(5, 3, patch=42), parent=LATER, stream=b"commands", data_at_ms=AT_MS)
+    patching = {"snapshot": patch.snapshot, "may_journal": True, "increments": (patch,), "mount": "mount-1"}
+    yield "snapshot_offer", "patch", msgspec.structs.replace(offer, **patching)
+    yield "snapshot_offer", "check of patches", msgspec.structs.replace(offer, equal_patches=(patch,))
+    yield "snapshot_inventory", "wrong patch", Inventory(newest=LATER, wrong_patch_in="mount-1")
     yield "snapshot_inventory", "intact", Inventory(snapshots=(EARLIER, LATER), newest=LATER, verified_at_ms=AT_MS)
     yield "snapshot_inventory", "damaged", Inventory(newest=LATER)
     journaling = Inventory(newest=EARLIER, reads_extensions=True, journal_end=LATER, is_journal_open=True, lease_s=2.0)

@@ -17,7 +17,7 @@ CLIENT = "203.0.113.7"
 HOLD = WriteHold(project="shop", group="g1", epoch=5, timeout_s=30.0)
 ENTRANCE = gate.Entrance(kind=gate.FOR_CLIENTS, host="0.0.0.0", port=6379)
 PUBLISHED = gate.Destination(service="shop/store", port=6379)
-CALLED = gate.Destination(service="shop/store", allocation="aaaaaaaaaaaa", is_held=False, is_call=True)
+ON_LOOPBACK = gate.Destination(service="shop/store", port=6379, allocation="aaaaaaaaaaaa", is_held=False)
 REPLICAS = (
     gate.Replica(allocation="aaaaaaaaaaaa", hosts=("10.48.0.2",), ports={6379: 16379}),
     gate.Replica(allocation="bbbbbbbbbbbb", node="n-2", is_preferred=False, distance=1),
@@ -27,7 +27,7 @@ TABLE = gate.Table(
     services={"shop/store": gate.Service(replicas=REPLICAS, hold=HOLD, wait_s=20.0)},
     ports={6379: PUBLISHED},
     banned={6379: (BANNED,)},
-    addresses={"10.48.0.2": CALLED},
+    loopback_ports={"127.0.0.1": {6380: ON_LOOPBACK}},
     peers={"n-2": gate.Peer(host="10.48.1.1", port=6883, key=b"p" * 32)},
     nodes=frozenset({"n-2"}),
     key=KEY,

@@ -17,6 +17,7 @@ from node.api.forwarded_identity import decode_identity
 from node.app_data.backups.repository import peer_rpc as backup_rpc
 from node.app_data.history.rpc import HistoryReply, Query
 from node.app_data.replication.messages import read_inventory, read_offer
+from node.app_data.volumes.sent_files import messages as sent_files
 from node.cluster.pki.messages import decode_message as decode_trust
 from node.cluster.replication.quorum_recovery import read_log_status
 from node.cluster.secrets import peer_rpc
@@ -29,6 +30,7 @@ from node.monitoring.doctor.driver import read_report
 from node.network import port_restrictions
 from node.proxy.routing.drain_messages import read_drain_request
 from node.workloads.inspection import messages as inspection
+from node.workloads.own_files import transfer as own_files
 from node.workloads.singletons import messages as leases
 from orca.model.deploys.requests import ChangeReply
 from orca.model.failover.settings import WriteHold
@@ -104,6 +106,10 @@ READERS: Final[Mapping[str, Callable[[bytes], Any]]] = {
             "gate_link": reader(msgspec.msgpack.Decoder(LinkRequest), "request of a gate"),
             "inspection_request": reader(msgspec.msgpack.Decoder(inspection.Request), "inspection"),
             "inspection_result": reader(msgspec.msgpack.Decoder(inspection.Inspection), "inspection result"),
+            "files_review_request": sent_files._read_request,
+            "files_review_response": sent_files._read_response,
+            "own_files_request": own_files._read_request,
+            "own_files_offer": own_files._read_offer,
             "firewall_request": reader(msgspec.msgpack.Decoder(port_restrictions._Request), "firewall request"),
             "firewall_response": reader(msgspec.msgpack.Decoder(port_restrictions._Response), "firewall rules"),
             "session_question": reader(msgspec.msgpack.Decoder(SessionQuestion), "session lookup"),

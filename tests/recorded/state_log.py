@@ -2,7 +2,8 @@
 
 The log comes from the release's own scheduler and planners. It has releases, a switchover, a backup repository,
 restores from a snapshot and from WAL, a preview, encrypted credentials, updates of a followed tag, single sign-on,
-stored variables, a project directory, a poll, a takeover and a witness.
+stored variables, a project directory, a poll, remembered options and files, a restart, a daily summary, a takeover and
+a witness.
 """
 
 import sys
@@ -27,11 +28,13 @@ from consensus.state.commands.backups import RecordRepositoryStatus, SetBackupRe
 from consensus.state.commands.base import SCHEMA
 from consensus.state.commands.failover import RecordSetAside, SwitchProject
 from consensus.state.commands.following import RecordTags, SkipImages
+from consensus.state.commands.notifications import PutChannel
 from consensus.state.commands.restores import CancelRestore, ForgetReplacedData, RestoreProject
-from consensus.state.commands.services_and_plans import RemoveServices, RollbackProject
+from consensus.state.commands.services_and_plans import RemoveServices, RestartService, RollbackProject, StopService
 from consensus.state.commands.spec_credentials import AddCredentialKey, EncryptedRevision, EncryptRevisions
 from consensus.state.commands.sso import PutSso, PutSsoRule, RevokeSsoUser, SignIn
 from consensus.state.commands.volumes import Reservation, ReserveVolumes
+from consensus.state.queries.services.succession import restarted_template
 from consensus.state.records.backup_repository import ItemStatus, RepositorySettings, RepositoryStatus
 from consensus.state.records.following import NewImage, TagRecord
 from consensus.state.snapshot import encode_snapshot
@@ -45,9 +48,18 @@ from orca.model.failover.reports import SnapshotId
 from orca.model.failover.settings import FailoverSpec, HistorySpec
 from orca.model.images.pins import ImagePin
 from orca.model.restores.views import SourceKind, VolumeSource
-from orca.model.sources.variables import Definition, LineKind, ProjectVariables
+from orca.model.sources.variables import (
+    Choices,
+    Definition,
+    HandScope,
+    LineKind,
+    ProjectVariables,
+    RememberedFile,
+    TrackedValue,
+)
+from orca.model.spec.ingress import IngressSpec
 from orca.model.spec.route_rules import RouteRules
-from orca.model.spec.service import MountKind, MountSpec, RouteSpec
+from orca.model.spec.service import FILES_LABEL, MountKind, MountSpec, PortSpec, RouteSpec
 from orca.model.updates.findings import DatabaseFinding, Findings, PageFinding
 from orca.model.updates.progress import UpdatePhase
 from orca.model.updates.setting import UpdateSetting
@@ -77,7 +89,9 @@ CLAIMS = {
 UPDATES = UpdateSetting(at="0 4 * * *", wait_s=3600.0, check=("/", "/login"), downtime_s=120.0)
 BASELINE = Findings(
     pages={"shop.example/": PageFinding(status=200, location="/login")},
-    databases={"shop.sqlite": DatabaseFinding(is_readable=True, filled_tables=("orders",))},
+    databases={
+        "shop.sqlite": DatabaseFinding(is_readable=True, filled_tables=("orders",), checksums={"orders": (7, 9)})
+    },
 )
 DIRECTORY = "/var/lib/orca-projects/blog/uploads"
 PLAIN_VAULT = SimpleNamespace(seal=lambda _secret, value: (1, value), open=lambda _secret, _version, value: value)
@@ -92,6 +106,10 @@ class RecordingWorld(World, UpdateWorld):
         super().__post_init__()
 
     def apply(self, command):
+        if not self.pieces:
+            self.record_snapshot("founded")
+        if isinstance(command, AdmitNode):  # the base class would fill that in, but only in its own copy
+            command = replace(command, schema=SCHEMA)
         outcome = super().apply(command)
         assert not outcome.error, outcome.message
         name = f"{self.index} {type(command).__name__}"
@@ -263,6 +281,47 @@ def poll_repository(world):
     world.order(SettleWebhook, webhook="poll", commit="", error="the host does not respond")
 
 
+def deploy_wiki(world):
+    """Adopt a project with tracked files, from a checkout whose options and untracked files are remembered."""
+    mount = MountSpec(target="/pages", kind=MountKind.BIND, source="/var/lib/orca-projects/wiki/pages")
+    ingress = IngressSpec(unheld_calls=("db.example:5432",))
+    labels = {f"{FILES_LABEL}/pages": digest(6)}
+    ports = (PortSpec(port=80, host_port=8080),)
+    spec = make_spec(project="wiki", mounts=(mount,), labels=labels, ports=ports, ingress=ingress)
+    (volume,) = volumes_of(spec)
+    reservation = Reservation(volume=volume.id, path=volume.path, nodes=("n-a",))
+    world.apply(ReserveVolumes(at_ms=world.at_ms, reservations=(reservation,), open_ports={spec.id: (8080,)}))
+
+    lines = (Definition(name="KEY", template="sent"), Definition(name="KEY", template="set", by_hand=HandScope.PROJECT))
+    variables = ProjectVariables(
+        files={"prod.env": lines},
+        variable_files=("prod.env",),
+        is_complete=True,
+        contents={"tls.key": RememberedFile(content=b"private", mode=0o600, owner=(70, 70), is_ignored=True)},
+        choices=Choices(files=("compose.yaml", "prod.yaml"), directory="deploy", profiles=("jobs",), replaced_name="w"),
+        tracked={"app.env": {"TITLE": TrackedValue(deployed="d1", committed="d2", editor="laptop")}},
+        senders={"tls.key": ("laptop",)},
+        first_checkout="laptop",
+    )
+    command = PutServices(entries=(SpecEntry(spec=spec, template=template(spec)),), **world._stamp())
+    world.apply(VariableStore(world.proposer, PLAIN_VAULT).attach(command, {"wiki": variables}))
+    world.run()
+
+
+def restart_and_stop(world, service):
+    """Leave a service stopped, with the node that has its container's own files on record."""
+    restarted = restarted_template(world.state, world.record(service).current.template, "r1")
+    world.order(RestartService, service=service, template=restarted)
+    world.run()
+    world.order(StopService, service=service)
+    world.run()
+
+
+def ask_for_daily_summary(world):
+    world.set_secret("wiki/channel")
+    world.order(PutChannel, channel="ops", secret="wiki/channel", daily_at="08:00", time_zone="Europe/Berlin")
+
+
 def lose_owner(world):
     former = world.group.owner
     world.lose(world.state.nodes[former].name)
@@ -318,7 +377,11 @@ async def record():
     deploy_blog(world, "$${second}")
     poll_repository(world)
     world.record_snapshot("deployed from sources")
-    world.order(RemoveServices, services=("blog/web",))
+    deploy_wiki(world)
+    restart_and_stop(world, "wiki/web")
+    ask_for_daily_summary(world)
+    world.record_snapshot("remembered")
+    world.order(RemoveServices, services=("blog/web", "wiki/web"))
     world.run()
     lose_owner(world)
     world.record_snapshot("taken over")

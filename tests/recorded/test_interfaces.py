@@ -13,7 +13,7 @@ from tests.recorded import interfaces
 from tests.support.node.api.endpoints import ROUTES
 
 HERE = Path(__file__).parent
-RELEASES = ("0.6.0",)
+RELEASES = ("0.7.0",)
 APIS = {release: json.loads((HERE / "api" / f"{release}.json").read_text()) for release in RELEASES}
 EXPORTS = {release: json.loads((HERE / "exports" / f"{release}.json").read_text()) for release in RELEASES}
 

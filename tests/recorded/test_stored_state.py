@@ -21,6 +21,7 @@ from node.cluster.secrets.project_variables import VariableStore
 from orca.model.failover.reports import SnapshotId
 from orca.model.images.pins import ImagePin, pin_of
 from orca.model.sources.directories import DirectoriesRequest, RelativeDirectory
+from orca.model.sources.sent_files import files_labels
 from tests.recorded.recordings import READERS, covers, load, meaning
 from tests.recorded.state_fields import stored_fields
 from tests.recorded.state_log import DIRECTORY, PLAIN_VAULT
@@ -65,7 +66,8 @@ def test_commands_and_snapshots_mean_what_they_meant(log):
 
 def test_log_leads_to_the_state_that_the_release_reached(log):
     """In a cluster that is being upgraded, both releases apply the same log and must not diverge."""
-    replay(ClusterState(), log.values())
+    founded = log.get(("state", "founded"))  # the earlier logs begin at the first schema
+    replay(ClusterState() if founded is None else decode_snapshot(founded.content), log.values())
 
 
 @pytest.mark.parametrize(
@@ -240,6 +242,32 @@ def test_poll_still_knows_what_it_deployed_and_what_failed(release):
     assert (hook.directory, hook.poll_s) == ("blog", 300)
     assert (hook.commit, hook.head) == ("a" * 40, "b" * 40)
     assert (hook.error, hook.fetch_error) == ("no image", "the host does not respond")
+
+
+@pytest.mark.parametrize("release", releases_with("remembered"))
+def test_project_still_remembers_its_options_its_untracked_files_and_its_checkout(release):
+    variables = variables_of(state_of(release, "remembered"), "wiki")
+    choices = variables.choices
+    assert (choices.files, choices.directory) == (("compose.yaml", "prod.yaml"), "deploy")
+    assert (choices.profiles, choices.replaced_name) == (("jobs",), "w")
+
+    assert variables.variable_files == ("prod.env",)
+    assert [line.template for line in variables.remembered_lines("prod.env")] == ["sent"]
+    assert [line.template for _, line in variables.lines_by_hand()] == ["set"]
+
+    key = variables.contents["tls.key"]
+    assert (key.content, key.mode, key.owner, key.is_ignored) == (b"private", 0o600, (70, 70), True)
+    assert variables.tracked["app.env"]["TITLE"].editor == "laptop"
+    assert (variables.senders, variables.first_checkout) == ({"tls.key": ("laptop",)}, "laptop")
+
+
+@pytest.mark.parametrize("release", releases_with("remembered"))
+def test_stopped_service_still_knows_its_tracked_files_its_open_port_and_the_node_with_its_own_files(release):
+    state = state_of(release, "remembered")
+    record = state.services["wiki/web"]
+    assert files_labels(record.spec)["/pages"].blob == digest(6)
+    assert state.data_settings_of("wiki/web").open_ports == (8080,)
+    assert record.former_nodes.nodes == ("n-a",)
 
 
 @pytest.mark.parametrize("release", LOGS)

@@ -7,7 +7,7 @@ import msgspec
 from orca.model.ids import RequestId
 from orca.model.units import WallMs
 
-SCHEMA: Final = 8
+SCHEMA: Final = 9
 """The latest schema that this release supports; see `consensus.state.schema`."""
 OLDEST_WORKING_SCHEMA: Final = 7
 """The schema of the oldest release that this one runs beside. A state below it is only read and upgraded."""

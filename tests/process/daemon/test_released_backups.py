@@ -15,6 +15,7 @@ from tests.support.hosts.releases import (
     RELEASE_0_3,
     RELEASE_0_4,
     RELEASE_0_5,
+    RELEASE_0_6,
     export_commit,
 )
 from tests.support.images import WEB_IMAGE, docker, ensure_image
@@ -76,7 +77,7 @@ def test_backup_files_of_0_1_0_restore(tmp_path):
 
 
 @pytest.mark.skipif(not shutil.which("restic"), reason="needs restic")
-@pytest.mark.parametrize("commit", [RELEASE_0_2, RELEASE_0_3, RELEASE_0_4, RELEASE_0_5, LAST_RELEASE])
+@pytest.mark.parametrize("commit", [RELEASE_0_2, RELEASE_0_3, RELEASE_0_4, RELEASE_0_5, RELEASE_0_6, LAST_RELEASE])
 def test_repository_restores(commit, tmp_path):
     key, repository = tmp_path / "key", tmp_path / "repository"
     repository.mkdir()

@@ -17,8 +17,9 @@ RELEASE_0_2 = "ca2448c6"
 RELEASE_0_3 = "bb33d613"
 RELEASE_0_4 = "f464901e"
 RELEASE_0_5 = "310a42d9"
-LAST_RELEASE = "f8890117"
-"""The commit of 0.6.0."""
+RELEASE_0_6 = "f8890117"
+LAST_RELEASE = "74446104"
+"""The commit of 0.7.0."""
 
 
 @functools.cache
