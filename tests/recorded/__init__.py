@@ -1,6 +1,7 @@
 """Bytes recorded from releases, which this one must still decode. `orca/docs/contributing.md` says how to record each.
 
-`state/`, `pools/`, `journals/`, `redis/`, `wal/` and `events/` have what each release stored. They stay for good.
+`state/`, `pools/`, `journals/`, `redis/`, `wal/`, `tracked-files/`, `own-files/` and `events/` have what each release
+stored. They stay for good.
 
 `peers/RELEASE.json` has what a release said, with what each piece means. Record the present one, before it is released
 and never after, with `python -m tests.recorded`. A piece that is recorded already is kept, so that what is added to a

@@ -2,7 +2,7 @@
 
 For `pools`, an owner writes four versions of a volume, pins three and sends all to a standby. The third is the
 checkpoint of an update, and both pools have their reserves. For `journals`, the owner writes five versions, and the
-standby confirms the last three from its journal and stops before it has applied them.
+standby confirms the last three as patches from its journal, and stops before it has applied them.
 
 `images.tar.xz` has both pool directories. `records/` has a copy of the JSON files and the journal in them, for tests
 that cannot mount. `contents.json` has the files of each version, and what the records meant to the release.
@@ -198,7 +198,8 @@ async def fill_journal(directory, target):
             write_version(volume, number)
             # A standby uses its journal only once it has applied an increment.
             await pair.confirm(may_journal=number > 2)
-            versions.append({"snapshot": msgspec.to_builtins(owner.record.newest), "files": describe_files(owner.live)})
+            snapshot = msgspec.to_builtins(pair.sender.shipping.latest.snapshot)
+            versions.append({"snapshot": snapshot, "files": describe_files(owner.live)})
 
     assert len(pair.receiver.journal.pending(standby.record)) == 3, "the standby caught up; retry on an idle machine"
     return {"versions": versions, "records": await save_records((owner, standby), target)}

@@ -5,6 +5,7 @@
 
 import json
 import shutil
+from itertools import pairwise
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -90,4 +91,9 @@ def test_journal_continues_the_newest_snapshot_without_a_gap(recording):
     pending = Journal(increments).pending(record)
 
     assert record.newest == SnapshotId(1, 2)
-    assert [(increment.parent.number, increment.snapshot.number) for increment in pending] == [(2, 3), (3, 4), (4, 5)]
+    snapshots = [SnapshotId(*version["snapshot"]) for version in contents_of(recording)["versions"]]
+    assert [(increment.parent, increment.snapshot) for increment in pending] == list(pairwise(snapshots[1:]))
+    assert len(pending) == 3
+
+    has_patches = recording.name not in {"0.4.0", "0.5.0", "0.6.0"}
+    assert [increment.snapshot.is_patch for increment in pending] == [has_patches] * 3
