@@ -60,9 +60,8 @@ def _file_updater(context: NodeContext, cluster: ClusterServices, runtimes: Runt
     docker_paths = None if runtimes.docker is None else runtimes.docker.volume_paths
     volumes = LocalVolumes(docker_paths, context.data_path / "volumes", runtimes.volumes, lambda: replica.state)
     archives = Archives(context.blobs, cluster.blob_sharing, context.data_path / "sent-files")
-    return FileUpdater(
-        context.identity.node, lambda: replica.state, lambda: context.observed.statuses, volumes, archives
-    )
+    node = context.identity.node
+    return FileUpdater(node, context.clock, replica, lambda: context.observed.statuses, volumes, archives)
 
 
 def _workload_builder(

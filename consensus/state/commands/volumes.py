@@ -5,7 +5,7 @@ from typing import ClassVar
 import msgspec
 
 from consensus.state.commands.base import Change, CommandPart, SystemCommand
-from orca.model.ids import AllocationId, NodeId, ServiceId
+from orca.model.ids import AllocationId, NodeId, ServiceId, SpecRevision
 
 
 class Reservation(CommandPart, frozen=True, kw_only=True):
@@ -52,6 +52,15 @@ class ReportMissingVolume(SystemCommand, frozen=True, kw_only=True, tag="report_
     allocation: AllocationId
 
 
+class ReportFileConflict(SystemCommand, frozen=True, kw_only=True, tag="report_file_conflict"):
+    """The tracked files of these `revisions` cannot be put in place, because that would touch the app's data."""
+
+    since: ClassVar[int] = 9
+
+    revisions: dict[ServiceId, SpecRevision]
+    message: str
+
+
 class RecordVolumeBackup(SystemCommand, frozen=True, kw_only=True, tag="record_volume_backup"):
     """A backup of the volume that began at `at_ms` has been sent in full."""
 
@@ -65,4 +74,6 @@ class AcceptEmptyVolumes(Change, frozen=True, kw_only=True, tag="accept_empty_vo
     reservations: tuple[Reservation, ...] = ()
 
 
-VolumeCommand = ReserveVolumes | ConfirmVolume | ReportMissingVolume | RecordVolumeBackup | AcceptEmptyVolumes
+VolumeCommand = (
+    ReserveVolumes | ConfirmVolume | ReportMissingVolume | ReportFileConflict | RecordVolumeBackup | AcceptEmptyVolumes
+)

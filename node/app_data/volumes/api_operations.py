@@ -81,7 +81,8 @@ class StorageService:
         seeds = seeds or {}
         findings = await self._find(specs)
         checkouts = {path: seed.checkout for path, seed in seeds.items() if seed.checkout is not None}
-        specs, file_warnings = await review_files(self._replica.state, specs, checkouts, findings, self._files.review)
+        review = await review_files(self._replica.state, specs, checkouts, findings, self._files.review)
+        specs = review.specs
         seeds = {path: seed for path, seed in seeds.items() if self._is_still_new(path, seed, findings)}
         filled = [*seeds, *_paths_with_files(specs)]
 
@@ -94,7 +95,8 @@ class StorageService:
         return replace(
             plan,
             reservations=(*linked, *plan.reservations),
-            warnings=(*dict.fromkeys(links.warnings), *plan.warnings, *dict.fromkeys(file_warnings)),
+            warnings=(*dict.fromkeys(links.warnings), *plan.warnings, *dict.fromkeys(review.warnings)),
+            harms=tuple(review.harms),
             missing=tuple(dict.fromkeys(links.missing)),
             findings=findings,
             seeds=seeds,

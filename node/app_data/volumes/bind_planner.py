@@ -25,6 +25,7 @@ from node.app_data.volumes.mount_changes import (
 from node.app_data.volumes.scaling_checks import review_scaling
 from node.runtime.bind_source_inspection import PathInfo, PathKind
 from orca.errors import ConflictError
+from orca.model.deploys.harm import Harm
 from orca.model.ids import NodeId, display_name
 from orca.model.replicas.allocation import DesiredStatus
 from orca.model.sources.directories import Seed
@@ -45,13 +46,14 @@ class StoragePlan(msgspec.Struct, frozen=True, kw_only=True):
     """The specs to store, the reservations to commit first, and warnings for the user.
 
     `missing` describes external volumes that do not exist, which fails a deploy but not a plan. `seeds` are those of
-    the directories that the deploy creates.
+    the directories that the deploy creates. `harms` need the user's consent.
     """
 
     specs: tuple[ServiceSpec, ...]
     reservations: tuple[Reservation, ...] = ()
     warnings: tuple[str, ...] = ()
     missing: tuple[str, ...] = ()
+    harms: tuple[Harm, ...] = ()
     findings: Findings = {}
     seeds: Mapping[str, Seed] = {}
 

@@ -38,7 +38,8 @@ class DeployPlan:
 
     def harms(self, state: ClusterState) -> tuple[Harm, ...]:
         """Return what needs consent if the plan is carried out on `state`."""
-        return (*find_harms(state, self.request.specs, pruned_services(state, self.request)), *self.abandoned_history)
+        of_specs = find_harms(state, self.request.specs, pruned_services(state, self.request))
+        return (*of_specs, *self.abandoned_history, *self.storage.harms)
 
     def digest(self, state: ClusterState) -> str:
         """Return what identifies the plan. It has a second part for the images, unless one is yet to be found."""

@@ -13,6 +13,7 @@ class HarmKind(OpenEnum):
     HISTORY = "history"
     DOMAIN = "domain"
     VOLUME = "volume"
+    FILES = "files"
     STORED_VALUES = "stored-values"
     """The client finds this kind and the next, because only it knows the checkout."""
     UNTRACKED_FILES = "untracked-files"

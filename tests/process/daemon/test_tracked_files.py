@@ -6,8 +6,10 @@ Each project starts with a push, so that its directory is not in the checkout al
 import os
 import secrets
 import shutil
+import sqlite3
 import stat
 import subprocess
+from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -123,6 +125,50 @@ def test_file_that_both_have_changed_stops_the_deploy_until_the_hint_is_followed
     assert site.read("web", "/tmp/page") == "two"
 
 
+def test_database_is_not_replaced_under_its_journal_even_with_consent(site):
+    def run_sql(database, script):
+        connection = sqlite3.connect(database)
+        connection.executescript(script)
+        return closing(connection)
+
+    local, remote = site.repository.path / "shop.sqlite", site.server / "shop.sqlite"
+    with run_sql(local, "pragma journal_mode = wal; create table orders (item)"):
+        pass
+    site.repository.commit({})
+    site.push().good()
+    running, sent = site.containers(), local.read_bytes()
+    with run_sql(local, "create table tests (name)"):
+        pass
+
+    with run_sql(remote, "insert into orders values ('book')") as production:
+        assert "uses as its data: ./shop.sqlite (open for writing)" in site.deploy("--yes").err
+        site.repository.commit({})
+        assert "uses as its data: ./shop.sqlite" in site.push().rejected()
+        assert (remote.stat().st_size, site.containers()) == (len(sent), running)
+
+        site.repository.git("rm", "--quiet", "--cached", "shop.sqlite")
+        site.repository.commit({".gitignore": "shop.sqlite"})
+        site.push().good()
+        assert production.execute("select * from orders").fetchall() == [("book",)]
+    with run_sql(remote, "") as reopened:
+        assert reopened.execute("select name from sqlite_master").fetchall() == [("orders",)]
+
+
+def test_conflict_that_appears_at_the_stop_brings_the_old_release_back(site):
+    saving = "trap 'echo a row > /app/page.journal; exit' TERM; cp /app/page /tmp/page; sleep 999 & wait\n"
+    site.repository.commit({"compose.yaml": SITE.replace("period: 0s", "period: 5s"), "run.sh": saving})
+    site.push().good()
+    site.repository.commit({"page": "two", "added": "x"})
+
+    failed = site.deploy()
+    assert failed.code == 1
+    assert "the app has changed or is using page" in failed.out + failed.err
+    site.node.wait_ready(f"{site.name}/web")
+    assert site.read("web", "/tmp/page") == "one"
+    assert "added" not in site.files
+    assert "./page (the server has ./page.journal beside it)" in site.deploy().err
+
+
 def test_failed_job_leaves_the_serving_release_its_files(site):
     job = "    x-orca: {deploy: {before: [sh, /app/migrate.sh]}}\n"
     site.repository.commit({"compose.yaml": SITE + job, "migrate.sh": "true"})
@@ -221,6 +267,19 @@ def test_data_outside_a_repository_is_left_alone_and_a_chown_is_explained(site, 
     copy = shutil.copytree(site.repository.path, tmp_path / "copy", ignore=shutil.ignore_patterns(".git"))
     (copy / "data").chmod(0o777)
     assert f"run `sudo chmod -R a+rwX {site.server}/data` on" in site.deploy(cwd=copy).good().err
+    before = site.files
+    (copy / "data/photo").write_text("another")
+    assert (
+        "replaces files on the server that are not in git, and so may be data: ./data/photo"
+        in site.deploy(cwd=copy).err
+    )
+    for name in ("rows", "photo"):
+        (copy / "data" / name).unlink()
+    assert (
+        "deletes files on the server that are not in git, and so may be data: ./data/photo" in site.deploy(cwd=copy).err
+    )
+    assert site.files == before
+
     shutil.rmtree(copy / "data")
     site.deploy(cwd=copy).good()
     site.repository.git("rm", "--quiet", "-r", "data")

@@ -26,8 +26,10 @@ def settle_rollout(state: ClusterState, record: ServiceRecord, at_ms: WallMs, *,
         auto_rollback(state, failed, failed.rollout.message, at_ms)
 
 
-def auto_rollback(state: ClusterState, record: ServiceRecord, message: str, at_ms: WallMs) -> None:
-    """Roll back to the last complete revision, if configured, because the current one failed with `message`.
+def auto_rollback(
+    state: ClusterState, record: ServiceRecord, message: str, at_ms: WallMs, *, is_forced: bool = False
+) -> None:
+    """Roll back to the last complete revision, if configured or forced, because the current one failed with `message`.
 
     A rollback that fails too is not rolled back again, and none returns to a volume or port that was taken over.
     A service that was stopped meanwhile stays so. A database that fails to become replicated always returns, because
@@ -35,7 +37,7 @@ def auto_rollback(state: ClusterState, record: ServiceRecord, message: str, at_m
     """
     base = record.base
     is_wanted = record.spec.deploy.auto_rollback or (state.schema >= SchemaChange.RELEASES and is_turning_on(record))
-    if base is None or record.rollout.is_way_back or not is_wanted:
+    if base is None or record.rollout.is_way_back or not (is_wanted or is_forced):
         return
     if state.schema >= SchemaChange.VOLUME_WRITERS and writer_conflict(added_writers(state, [base.spec])):
         return

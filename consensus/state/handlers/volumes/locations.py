@@ -14,7 +14,8 @@ from consensus.state.commands import (
     ReserveVolumes,
     VolumeCommand,
 )
-from consensus.state.commands.volumes import RecordVolumeBackup
+from consensus.state.commands.volumes import RecordVolumeBackup, ReportFileConflict
+from consensus.state.handlers.deploys.file_conflicts import undo_deploy
 from consensus.state.handlers.deploys.revisions import base_of, new_rollout
 from consensus.state.handlers.results_and_validation import NOTHING, CommandRejected, HandlerResult, touch_plans
 from consensus.state.queries.ingress.open_ports import set_open_ports
@@ -52,6 +53,8 @@ def apply_volume(state: ClusterState, at: StateRevision, command: VolumeCommand)
             _confirm(state, command)
         case ReportMissingVolume():
             _report_missing(state, command)
+        case ReportFileConflict():
+            undo_deploy(state, command)
         case RecordVolumeBackup():
             if command.volume in state.volumes:
                 state.volumes[command.volume] = replace(state.volumes[command.volume], backup_at_ms=command.at_ms)

@@ -112,7 +112,7 @@ def _effective(state: ClusterState, targets: Targets) -> Targets:
         restored = None if target is None else record.find(target)
         if restored is not None and (restored.spec, restored.template) == (record.spec, record.current.template):
             continue
-        if _is_one_shot(record):
+        if is_one_shot(record):
             if has_been_placed(state, record):
                 continue
             target = None
@@ -121,7 +121,8 @@ def _effective(state: ClusterState, targets: Targets) -> Targets:
     return found
 
 
-def _is_one_shot(record: ServiceRecord) -> bool:
+def is_one_shot(record: ServiceRecord) -> bool:
+    """Return whether the service runs once for each revision, as a migration does."""
     if record.spec.schedule is not None:
         return False
     has_completed = any(result.phase is Phase.COMPLETED for result in record.results)

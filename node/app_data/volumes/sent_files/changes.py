@@ -17,11 +17,19 @@ class Obstacle(NamedTuple):
 type Found = SentFile | Obstacle | None
 
 
+class AppFile(NamedTuple):
+    """A file that is the app's because of the server's file `beside` it, or else because it is open for writing."""
+
+    path: bytes
+    beside: bytes | None = None
+
+
 @dataclass
 class Changes:
     """The steps of an update. `writes` and `modes` have the mode that each file gets.
 
     Both sides have changed the `conflicts`. The `kept` files are no longer wanted, but the server has changed them.
+    `replaced` are those of the `writes` that take the place of a file.
     """
 
     writes: dict[bytes, SentFile] = field(default_factory=dict)
@@ -29,6 +37,26 @@ class Changes:
     deletions: list[bytes] = field(default_factory=list)
     conflicts: list[bytes] = field(default_factory=list)
     kept: list[bytes] = field(default_factory=list)
+    replaced: list[bytes] = field(default_factory=list)
+    app_files: list[AppFile] = field(default_factory=list)
+
+    def leave_alone(self, app_files: Sequence[AppFile]) -> None:
+        """Turn the steps that would touch `app_files` into conflicts."""
+        paths = {file.path for file in app_files}
+        # A file cannot take the place of a directory that stays, nor the other way round.
+        above = {directory for path in paths for directory in parents_of(path)}
+        paths |= {path for path in self.writes if path in above or not paths.isdisjoint(parents_of(path))}
+        self.app_files += app_files
+        self.conflicts += sorted(paths)
+        self.writes = {path: file for path, file in self.writes.items() if path not in paths}
+        self.deletions = [path for path in self.deletions if path not in paths]
+        self.replaced = [path for path in self.replaced if path not in paths]
+
+
+def parents_of(path: bytes) -> list[bytes]:
+    """Return the directories that lead to `path`, without the top."""
+    parts = path.split(b"/")
+    return [b"/".join(parts[:length]) for length in range(1, len(parts))]
 
 
 def relative_path(place: str, root: str) -> bytes:
@@ -76,7 +104,7 @@ def plan_changes(
     for path, present in found.items():
         if path in wanted.files or path in mounted or not isinstance(present, SentFile):
             continue
-        if any(_is_same(present, manifest.files.get(path)) for manifest in sent):
+        if any(is_same_content(present, manifest.files.get(path)) for manifest in sent):
             changes.deletions.append(path)
         elif path in sent[-1].files:
             changes.kept.append(path)
@@ -95,10 +123,12 @@ def _plan_file(
 ) -> None:
     file = wanted.files[path]
     mode = _next_mode(versions, file, present, is_from_git=wanted.is_from_git)
-    is_in_place = _is_same(present, file)
-    if not is_in_place and any(_is_same(present, version) for version in versions):
+    is_in_place = is_same_content(present, file)
+    if not is_in_place and any(is_same_content(present, version) for version in versions):
         changes.writes[path] = SentFile(file.sha256, mode, file.is_link)
-    elif not is_in_place and not _is_same(versions[-1], file):
+        if present is not None:
+            changes.replaced.append(path)
+    elif not is_in_place and not is_same_content(versions[-1], file):
         changes.conflicts.append(path)
     elif isinstance(present, SentFile) and not present.is_link and present.mode != mode:
         changes.modes[path] = mode
@@ -120,7 +150,7 @@ def _next_mode(versions: Sequence[SentFile | None], file: SentFile, present: Fou
     return present.mode | (present.mode & 0o444) >> 2 if is_executable else present.mode & ~0o111
 
 
-def _is_same(first: Found, second: SentFile | None) -> bool:
+def is_same_content(first: Found, second: SentFile | None) -> bool:
     """Return whether both have the same content, or both are missing."""
     if isinstance(first, SentFile) and second is not None:
         return (first.sha256, first.is_link) == (second.sha256, second.is_link)

@@ -4,25 +4,36 @@ import posixpath
 import shlex
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from functools import cached_property
 from typing import NamedTuple
 
 from consensus.state.cluster import ClusterState
+from consensus.state.queries.services.releases import services_of
 from consensus.state.queries.volumes.groups import is_inside
 from consensus.state.queries.volumes.locations import data_nodes
 from consensus.state.schema import explain_unfinished_upgrade
 from consensus.state.schema_changes import SchemaChange
 from node.app_data.volumes.bind_path_inspection import Findings
-from node.app_data.volumes.sent_files.layers import place_of, places_of
+from node.app_data.volumes.sent_files.layers import claims_of, place_of, places_of
 from node.app_data.volumes.sent_files.messages import FileList, ReviewRequest, ReviewResponse
 from orca.errors import ConflictError, InvalidRequestError, NodeUnreachableError, NotAvailableError
-from orca.model.ids import NodeId, ServiceId, display_name
+from orca.model.deploys.harm import Harm, HarmKind
+from orca.model.ids import NodeId, ProjectName, ServiceId, display_name
 from orca.model.services.views import RolloutState
 from orca.model.sources.directories import Checkout, Permissions
-from orca.model.sources.sent_files import FilesLabel, files_labels, with_files_labels
+from orca.model.sources.sent_files import FilesLabel, decode_manifest, files_labels, with_files_labels
 from orca.model.spec.service import ServiceSpec
 from orca.model.volumes.storage import Volume, volumes_of
 
 AskNode = Callable[[NodeId, ReviewRequest], Awaitable[ReviewResponse]]
+
+
+class FileReview(NamedTuple):
+    """The `specs` with the labels that name their files, and what the user must know or agree to."""
+
+    specs: list[ServiceSpec]
+    warnings: list[str]
+    harms: list[Harm]
 
 
 class _Mount(NamedTuple):
@@ -37,6 +48,18 @@ class _Directory:
     place: str
     checkout: Checkout
     mounts: Sequence[_Mount]
+
+    @property
+    def project(self) -> ProjectName:
+        return self.mounts[0].spec.project
+
+    @cached_property
+    def is_outside_git(self) -> bool:
+        """Whether any of the files are sent only because no repository says which are code."""
+        try:
+            return not all(decode_manifest(encoded).is_from_git for encoded in self.checkout.manifests.values())
+        except ValueError as error:
+            raise InvalidRequestError(str(error)) from error
 
     def name_of(self, file: str) -> str:
         return posixpath.join(self.checkout.name, file) if file else self.checkout.name
@@ -54,12 +77,13 @@ class _Directory:
 
 async def review_files(
     state: ClusterState, specs: Sequence[ServiceSpec], checkouts: Mapping[str, Checkout], found: Findings, ask: AskNode
-) -> tuple[list[ServiceSpec], list[str]]:
-    """Return `specs` with the labels that name their files, and warnings. Raises OrcaError, as for a conflict."""
+) -> FileReview:
+    """Ask the nodes that have the directories of `specs`. Raises OrcaError, as for a conflict."""
     if state.schema < SchemaChange.SENT_FILES and (checkouts or any(map(files_labels, specs))):
         raise NotAvailableError(explain_unfinished_upgrade(state, SchemaChange.SENT_FILES))
 
     warnings: list[str] = []
+    harms: list[Harm] = []
     reviewed: set[tuple[ServiceId, str]] = set()
     in_place: set[tuple[ServiceId, str]] = set()
     for directory in _directories(state, specs, checkouts):
@@ -67,16 +91,18 @@ async def review_files(
         holders = _holders(state, directory, found)
         for node in holders:
             try:
-                response = await ask(node, _request_for(directory))
+                response = await ask(node, _request_for(state, directory))
             except NodeUnreachableError:
                 warnings.append(
                     f"{_name_of(state, node)} did not respond, so {directory.checkout.name} is checked for files that "
                     "were changed there only when a replica starts"
                 )
+                harms += _unchecked_harms(state, directory, _name_of(state, node))
                 continue
             if response.conflicts.count:
                 raise _conflict_error(directory, response, _name_of(state, node))
             responses.append(response)
+            harms += _file_harms(directory, response)
             warnings += _file_warnings(directory, response)
             warnings += _permission_warnings(state, directory, response, _name_of(state, node))
 
@@ -84,7 +110,8 @@ async def review_files(
             reviewed.add((spec.id, volume.mount.target))
             if len(responses) == len(holders) and _has_started_with_files(state, spec.id, responses):
                 in_place.add((spec.id, volume.mount.target))
-    return [_with_final_labels(state, spec, reviewed, in_place) for spec in specs], warnings
+    labelled = [_with_final_labels(state, spec, reviewed, in_place) for spec in specs]
+    return FileReview(labelled, warnings, list(dict.fromkeys(harms)))
 
 
 def _has_started_with_files(state: ClusterState, service: ServiceId, responses: Sequence[ReviewResponse]) -> bool:
@@ -127,7 +154,7 @@ def _holders(state: ClusterState, directory: _Directory, found: Findings) -> lis
     return sorted(nodes & state.nodes.keys())
 
 
-def _request_for(directory: _Directory) -> ReviewRequest:
+def _request_for(state: ClusterState, directory: _Directory) -> ReviewRequest:
     checkout = directory.checkout
     manifests: dict[str, bytes] = {}
     for spec, volume in directory.mounts:
@@ -138,12 +165,24 @@ def _request_for(directory: _Directory) -> ReviewRequest:
             raise InvalidRequestError(f"the request lacks the list of the files in {checkout.name}")
         manifests[place_of(volume)] = checkout.manifests[label.blob]
     return ReviewRequest(
-        project=directory.mounts[0].spec.project,
+        project=directory.project,
         place=directory.place,
         manifests=tuple(manifests.items()),
         equals_seed=checkout.equals_seed,
         directories=tuple(checkout.permissions),
+        writable=_writable_places(state, directory),
     )
+
+
+def _writable_places(state: ClusterState, directory: _Directory) -> tuple[str, ...]:
+    """Return the places in `directory` that a service of the project can write to, before or after the deploy."""
+    volumes = [volume for _, volume in directory.mounts]
+    for record in services_of(state, directory.project):
+        volumes += places_of(state, record.spec).values()
+    writable = {place_of(volume) for volume in volumes if not volume.mount.read_only}
+    if any(is_inside(directory.place, place) for place in writable):
+        return (directory.place,)
+    return tuple(sorted(place for place in writable if is_inside(place, directory.place)))
 
 
 def _with_final_labels(
@@ -174,6 +213,8 @@ def _with_final_labels(
 
 
 def _conflict_error(directory: _Directory, response: ReviewResponse, node: str) -> ConflictError:
+    if response.app_files:
+        return _app_files_error(directory, response.app_files, node)
     names = directory.listed(response.conflicts)
     first = response.conflicts.names[0]
     local, remote = shlex.quote(directory.name_of(first)), directory.in_replica(first)
@@ -191,8 +232,53 @@ def _conflict_error(directory: _Directory, response: ReviewResponse, node: str) 
     return ConflictError(f"{message}; nothing was changed", hint=hint)
 
 
+def _app_files_error(directory: _Directory, files: Mapping[str, str | None], node: str) -> ConflictError:
+    reasons = []
+    for file, beside in files.items():
+        reason = "open for writing" if beside is None else f"the server has {directory.name_of(beside)} beside it"
+        reasons.append(f"{directory.name_of(file)} ({reason})")
+
+    if directory.is_outside_git:
+        way = f"undo your change to it, or {_keep_advice(directory)}"
+    else:
+        way = "stop tracking it with `git rm --cached`, and add it to .gitignore"
+    hint = (
+        f"to let the server keep its data, {way}. If it is not data, stop the service, move any file named beside it "
+        f"elsewhere, and deploy again. The directory is {directory.place} on {node}"
+    )
+    message = f"this deploy would change files that the app uses as its data: {', '.join(reasons)}"
+    return ConflictError(f"{message}; nothing was changed", hint=hint)
+
+
+def _keep_advice(directory: _Directory) -> str:
+    in_git = "put the project in git and ignore its data"
+    is_project_itself = set(directory.checkout.name.split("/")) <= {".", "..", ""}
+    return in_git if is_project_itself else f"move {directory.checkout.name} itself away, or {in_git}"
+
+
+def _file_harms(directory: _Directory, response: ReviewResponse) -> Iterator[Harm]:
+    """Without a repository, an upload that was once sent looks the same as code."""
+    for verb, files in (("replaces", response.overwritten), ("deletes", response.erased)):
+        if files.count and directory.is_outside_git:
+            text = (
+                f"{verb} files on the server that are not in git, and so may be data: {directory.listed(files)}; "
+                f"to keep them, {_keep_advice(directory)}"
+            )
+            yield Harm(kind=HarmKind.FILES, project=directory.project, text=text)
+
+
+def _unchecked_harms(state: ClusterState, directory: _Directory, node: str) -> Iterator[Harm]:
+    """The files of a node that does not respond are updated later, when nobody can be asked."""
+    deployed = {claim.layer.blob for claim in claims_of(state, directory.project)}
+    has_changes = not deployed >= directory.checkout.manifests.keys()
+    if has_changes and directory.is_outside_git and _writable_places(state, directory):
+        text = f"may replace or delete files in {directory.checkout.name} that are not in git, once {node} responds"
+        yield Harm(kind=HarmKind.FILES, project=directory.project, text=text)
+
+
 def _file_warnings(directory: _Directory, response: ReviewResponse) -> Iterator[str]:
-    if response.deleted.count:
+    is_asked_about = directory.is_outside_git and response.erased == response.deleted
+    if response.deleted.count and not is_asked_about:
         yield f"no longer tracked, and so deleted on the server: {directory.listed(response.deleted)}"
     if response.kept.count:
         yield f"no longer tracked, but kept, because the server has changed them: {directory.listed(response.kept)}"

@@ -14,7 +14,7 @@ from consensus.state.cluster import ClusterState
 from consensus.state.queries.services.releases import services_of
 from consensus.state.queries.volumes.groups import is_inside
 from consensus.state.records.services import RevisionRecord, ServiceRecord
-from orca.model.ids import BlobDigest, ProjectName, ServiceId
+from orca.model.ids import BlobDigest, ProjectName, ServiceId, SpecRevision
 from orca.model.replicas.allocation import DesiredStatus
 from orca.model.services.views import RolloutState
 from orca.model.sources.sent_files import FilesLabel, files_labels
@@ -32,7 +32,7 @@ class Layer(msgspec.Struct, frozen=True, array_like=True):
 class Claim(NamedTuple):
     """A `layer` that the replicas of `service` with `template` have needed since `since_ms`.
 
-    `is_deploying` means that a deploy is bringing it, which may still fail.
+    `is_deploying` means that a deploy is bringing it as `revision`, which may still fail.
     """
 
     layer: Layer
@@ -40,6 +40,7 @@ class Claim(NamedTuple):
     template: str
     since_ms: int
     is_deploying: bool
+    revision: SpecRevision
 
 
 def places_of(state: ClusterState, spec: ServiceSpec) -> dict[str, Volume]:
@@ -87,7 +88,8 @@ def _claims_of_service(state: ClusterState, record: ServiceRecord) -> Iterator[C
 
         # A revision without files has no opinion on the directory, unless it is the way back from one that had some.
         if blob is not None or is_way_back:
-            yield Claim(Layer(place_of(volume), blob), record.id, wanted.template, since_ms, is_deploying)
+            layer = Layer(place_of(volume), blob)
+            yield Claim(layer, record.id, wanted.template, since_ms, is_deploying, wanted.revision)
 
 
 def _surviving_base(state: ClusterState, record: ServiceRecord) -> RevisionRecord | None:

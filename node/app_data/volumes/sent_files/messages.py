@@ -5,6 +5,7 @@ from typing import Final
 
 import msgspec
 
+from node.app_data.volumes.sent_files.changes import AppFile
 from node.mesh.driver import Mesh
 from node.mesh.message_decoder import reader
 from node.mesh.rpc import Rpc
@@ -35,20 +36,34 @@ class FileList(msgspec.Struct, frozen=True, kw_only=True):
         return ", ".join(name or "the file" for name in self.names) + more
 
 
+def describe_app_files(files: Collection[AppFile]) -> dict[str, str | None]:
+    """Return the first of `files` in the form that a response has."""
+    described = {}
+    for path, beside in sorted(files, key=lambda file: file.path)[:_NAMES_SHOWN]:
+        described[path.decode(errors="replace")] = None if beside is None else beside.decode(errors="replace")
+    return described
+
+
 class ReviewRequest(msgspec.Struct, frozen=True, kw_only=True):
-    """Asks about the encoded `manifests`, each at its place in `place`, and for the permissions of `directories`."""
+    """Asks about the encoded `manifests`, each at its place in `place`, and for the permissions of `directories`.
+
+    Services can write to the `writable` places.
+    """
 
     project: ProjectName
     place: str
     manifests: tuple[tuple[str, bytes], ...]
     equals_seed: bool = False
     directories: tuple[str, ...] = ()
+    writable: tuple[str, ...] = ()
 
 
 class ReviewResponse(msgspec.Struct, frozen=True, kw_only=True):
     """What an update would do; see `Changes`. The origin of the files is not known if Orca has no record of any.
 
-    `changed_at_ms` is when the files that had to be compared last changed.
+    `changed_at_ms` is when the files that had to be compared last changed. `app_files` has some of the `conflicts`,
+    each with the server's file beside it, or with None if it is open. `overwritten` and `erased` are the files in
+    writable places that are replaced and deleted.
     """
 
     is_origin_known: bool = True
@@ -58,6 +73,9 @@ class ReviewResponse(msgspec.Struct, frozen=True, kw_only=True):
     conflicts: FileList = FileList()
     kept: FileList = FileList()
     permissions: dict[str, Permissions] = {}
+    app_files: dict[str, str | None] = {}
+    overwritten: FileList = FileList()
+    erased: FileList = FileList()
 
 
 _read_request: Final = reader(msgspec.msgpack.Decoder(ReviewRequest), "request to review files")

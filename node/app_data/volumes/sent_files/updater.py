@@ -14,9 +14,10 @@ import structlog
 import trio
 from msgspec.structs import replace
 
-from consensus.state.cluster import ClusterState
+from consensus.state.commands.volumes import ReportFileConflict
 from consensus.state.queries.volumes.groups import is_inside
 from consensus.state.records.volume_transfers import VolumeRef
+from node.app_data.volumes.sent_files.app_files import AppFileSearch
 from node.app_data.volumes.sent_files.archives import Archives
 from node.app_data.volumes.sent_files.changes import Changes, flatten, paths_to_inspect, plan_changes, relative_path
 from node.app_data.volumes.sent_files.directory import SentDirectory, opened
@@ -32,16 +33,18 @@ from node.app_data.volumes.sent_files.layers import (
     visible_layers,
 )
 from node.app_data.volumes.sent_files.marker import Marker, read_marker, write_marker
-from node.app_data.volumes.sent_files.messages import FileList, ReviewRequest, ReviewResponse
+from node.app_data.volumes.sent_files.messages import FileList, ReviewRequest, ReviewResponse, describe_app_files
 from node.app_data.volumes.transfer.local_volumes import LocalVolumes, on_disk
 from node.app_data.volumes.transfer.messages import Storage
+from node.core.state.proposer import Log
 from node.core.tasks.wakeup import Wakeup
 from orca.errors import ConflictError, NotAvailableError, OrcaError
 from orca.model.ids import AllocationId, BlobDigest, NodeId, ProjectName
 from orca.model.replicas.allocation import AllocationStatus, DesiredStatus, Phase
 from orca.model.sources.directories import Permissions, SentBlob
-from orca.model.sources.sent_files import Manifest, decode_manifest, encode_manifest
+from orca.model.sources.sent_files import Manifest, decode_manifest, encode_manifest, is_in
 from orca.model.spec.service import ServiceSpec
+from orca.timing.clock_rng_ids import Clock
 
 _log = structlog.get_logger("orca.volumes")
 RETRY_S: Final = 3.0
@@ -74,13 +77,15 @@ class FileUpdater:
     def __init__(
         self,
         node: NodeId,
-        state: Callable[[], ClusterState],
+        clock: Clock,
+        replica: Log,
         statuses: Callable[[], Mapping[AllocationId, AllocationStatus]],
         volumes: LocalVolumes,
         archives: Archives,
     ) -> None:
         self._node = node
-        self._state = state
+        self._clock = clock
+        self._replica = replica
         self._statuses = statuses
         self._volumes = volumes
         self._archives = archives
@@ -90,7 +95,7 @@ class FileUpdater:
 
     async def before_start(self, spec: ServiceSpec) -> None:
         """Update the directories of a replica, whose volumes are in their places. Raises NotAvailableError."""
-        places = {place_of(volume): volume for volume in places_of(self._state(), spec).values()}
+        places = {place_of(volume): volume for volume in places_of(self._replica.state, spec).values()}
         if not places:
             return
         async with self._locks[spec.project]:
@@ -117,7 +122,7 @@ class FileUpdater:
         while True:
             heard = changed.count
             is_pending = False
-            projects = {record.spec.project for record in self._state().service_table.where(has_sent_files)}
+            projects = {record.spec.project for record in self._replica.state.service_table.where(has_sent_files)}
             for project in sorted(projects):
                 async with self._locks[project]:
                     is_pending |= not await self._update_running(project)
@@ -145,7 +150,7 @@ class FileUpdater:
     def _phases(self, claim: Claim) -> list[Phase | None]:
         """Return the phases of this node's replicas that have `claim`."""
         phases = []
-        for replica in self._state().allocations_of(claim.service):
+        for replica in self._replica.state.allocations_of(claim.service):
             is_wanted = replica.template == claim.template and replica.desired is DesiredStatus.RUNNING
             if is_wanted and replica.node == self._node:
                 status = self._statuses().get(replica.id)
@@ -153,19 +158,19 @@ class FileUpdater:
         return phases
 
     def _claims_by_root(self, project: ProjectName) -> dict[str, list[Claim]]:
-        claims = claims_of(self._state(), project)
+        claims = claims_of(self._replica.state, project)
         roots = outermost_places(claim.layer.place for claim in claims)
         return {root: [claim for claim in claims if is_inside(claim.layer.place, root)] for root in roots}
 
     def _is_new(self, place: str) -> bool:
         """Return whether this node is chosen to get `place`. The files must not pass for a directory that is lost."""
-        records = (record for record in self._state().volumes.values() if record.path == place)
+        records = (record for record in self._replica.state.volumes.values() if record.path == place)
         locations = [location for record in records if (location := record.location(self._node)) is not None]
         return bool(locations) and not any(location.fingerprint for location in locations)
 
     async def sent_to(self, project: ProjectName, directory: str) -> dict[str, SentBlob]:
         """Return the files that `project` has last sent to each mounted path in `directory`, and fetch their blobs."""
-        state = self._state()
+        state = self._replica.state
         latest: dict[str, BlobDigest | None] = {place: label.blob for place, label in sent_before(state, project)}
         latest |= {claim.layer.place: claim.layer.blob for claim in claims_of(state, project)}
 
@@ -194,8 +199,8 @@ class FileUpdater:
 
     def _require_files_of_source(self, project: ProjectName, claims: Sequence[Claim]) -> None:
         """Raise ConflictError unless a preview whose volume is out of reach wants the files that it was copied with."""
-        preview = self._state().project_copies.get(project)
-        copied = () if preview is None else claims_of(self._state(), preview.source)
+        preview = self._replica.state.project_copies.get(project)
+        copied = () if preview is None else claims_of(self._replica.state, preview.source)
         if not {claim.layer.blob for claim in claims} <= {claim.layer.blob for claim in copied}:
             raise ConflictError("this node cannot reach the files of Docker's volumes; run it as root")
 
@@ -216,17 +221,26 @@ class FileUpdater:
         earlier = [(place, sent[-1])]  # layers need not cover the whole directory
         wanted = flatten(place, earlier + _paired(layers, manifests))
         directory = SentDirectory(root.path)
-        changes = await on_disk(_plan, directory, sent, wanted, root.mounted)
+        changes = await on_disk(_plan, root, directory, sent, wanted)
         if changes.conflicts:
             names = FileList.of(changes.conflicts).text
             if any(claim.is_deploying for claim in claims if claim.layer in layers):
-                raise ConflictError(f"the server and the deploy have both changed {names}; deploy again for advice")
+                message = f"the app has changed or is using {names}, which this deploy changes; deploy again for advice"
+                await self._undo_deploy(claims, message)
+                raise ConflictError(message)
             _log.warning("keeping tracked files that were changed on the server", place=place, files=names)
 
         is_adopted = root.is_adopted if root.markers else not wanted.files.keys() <= changes.writes.keys()
         sequence = max((marker.sequence for marker in root.markers.values()), default=0) + 1
         marker = Marker(sequence=sequence, applied=layers, is_adopted=is_adopted)
         await on_disk(self._apply, root, directory, changes, marker)
+
+    async def _undo_deploy(self, claims: Sequence[Claim], message: str) -> None:
+        """Ask for the earlier revisions back, because their replicas may have stopped. Raises OrcaError."""
+        if self._replica.state.schema < ReportFileConflict.since:
+            return
+        revisions = {claim.service: claim.revision for claim in claims if claim.is_deploying}
+        await self._replica.propose(ReportFileConflict(at_ms=self._clock.wall(), revisions=revisions, message=message))
 
     def _apply(self, root: _Root, directory: SentDirectory, changes: Changes, marker: Marker) -> None:
         """Make `changes`, which lead to `marker`. Blocks, and raises OSError."""
@@ -269,7 +283,9 @@ class FileUpdater:
                 sent = await self._sent_versions(root)
             wanted = flatten(root.place, [(root.place, sent[-1]), *layers])
             directory = SentDirectory(root.path)
-            changes = await on_disk(_plan, directory, sent, wanted, root.mounted)
+            changes = await on_disk(_plan, root, directory, sent, wanted)
+
+        writable = [relative_path(place, root.place) for place in request.writable]
         return ReviewResponse(
             is_origin_known=is_known,
             changed_at_ms=directory.changed_at_ms,
@@ -278,13 +294,16 @@ class FileUpdater:
             conflicts=FileList.of(changes.conflicts),
             kept=FileList.of(changes.kept),
             permissions=permissions,
+            app_files=describe_app_files(changes.app_files),
+            overwritten=FileList.of(_inside(changes.replaced, writable)),
+            erased=FileList.of(_inside(changes.deletions, writable)),
         )
 
     async def _find_root(self, project: ProjectName, place: str) -> _Root | None:
         path = await self._path_of(place)
         if path is None:
             return None
-        records = (record for record in self._state().volumes.values() if record.id.startswith(f"{project}/"))
+        records = (record for record in self._replica.state.volumes.values() if record.id.startswith(f"{project}/"))
         others = {record.path for record in records if is_inside(record.path, place) or is_inside(place, record.path)}
 
         markers = {}
@@ -339,7 +358,7 @@ class FileUpdater:
     def _history(self, root: _Root) -> list[tuple[Layer, bool]]:
         """Return the layers that kept revisions have in or around `root`, and whether each was found in place."""
         history: dict[Layer, bool] = {}
-        for place, label in sent_before(self._state(), root.project):
+        for place, label in sent_before(self._replica.state, root.project):
             if is_inside(place, root.place) or is_inside(root.place, place):
                 layer = Layer(place, label.blob)
                 history[layer] = history.pop(layer, False) or label.found_in_place
@@ -355,9 +374,15 @@ def _paired(layers: Iterable[Layer], manifests: Mapping[BlobDigest, Manifest]) -
     return [(layer.place, manifests[layer.blob] if layer.blob else Manifest()) for layer in layers]
 
 
-def _plan(directory: SentDirectory, sent: Sequence[Manifest], wanted: Manifest, mounted: frozenset[bytes]) -> Changes:
+def _plan(root: _Root, directory: SentDirectory, sent: Sequence[Manifest], wanted: Manifest) -> Changes:
     found = {path: directory.inspect(path) for path in paths_to_inspect(sent, wanted)}
-    return plan_changes(sent, wanted, found, mounted)
+    changes = plan_changes(sent, wanted, found, root.mounted)
+    changes.leave_alone(AppFileSearch(root.path, sent).affected_by(changes))
+    return changes
+
+
+def _inside(paths: Iterable[bytes], directories: Sequence[bytes]) -> list[bytes]:
+    return [path for path in paths if any(is_in(path, directory) for directory in directories)]
 
 
 def _read_permissions(root: Path, paths: Iterable[str]) -> dict[str, Permissions]:

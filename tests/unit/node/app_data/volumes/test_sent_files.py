@@ -2,13 +2,16 @@
 
 import hashlib
 import io
+import mmap
+import os
 import random
 import shutil
 from pathlib import Path
 
 import pytest
 
-from node.app_data.volumes.sent_files.changes import flatten, paths_to_inspect, plan_changes
+from node.app_data.volumes.sent_files.app_files import AppFileSearch
+from node.app_data.volumes.sent_files.changes import AppFile, flatten, paths_to_inspect, plan_changes
 from node.app_data.volumes.sent_files.directory import SentDirectory
 from orca.model.sources.sent_files import Manifest, SentFile, decode_manifest, encode_manifest
 
@@ -28,7 +31,9 @@ def release(files, mode=0o644):
 def plan(root, sent, wanted, mounted=()):
     directory = SentDirectory(root)
     found = {path: directory.inspect(path) for path in paths_to_inspect(sent, wanted)}
-    return directory, plan_changes(sent, wanted, found, mounted)
+    changes = plan_changes(sent, wanted, found, mounted)
+    changes.leave_alone(AppFileSearch(root, sent).affected_by(changes))
+    return directory, changes
 
 
 def update(root, sent, wanted, mounted=()):
@@ -119,6 +124,85 @@ def test_mounted_paths_outlast_their_tracked_files(tmp_path):
     update(tmp_path, [Manifest()], first)
     update(tmp_path, [first], Manifest(), mounted={b"data", b"app.conf"})
     assert sorted(path.name for path in tmp_path.rglob("*")) == ["app.conf", "data"]
+
+
+BINARY = "pages\0"
+TEXT = "first line\nsecond line\n"
+
+
+@pytest.mark.parametrize("wanted", [{"store": "new"}, {}, {"store/inner": "new"}])
+@pytest.mark.parametrize("hold", ["write", "append", "map", "read"])
+def test_file_that_is_open_for_writing_is_neither_replaced_nor_deleted(tmp_path, hold, wanted):
+    first = release({"store": TEXT})
+    update(tmp_path, [Manifest()], first)
+    held = (tmp_path / "store").open({"append": "ab", "read": "rb"}.get(hold, "r+b"))
+    if hold == "map":
+        with held:
+            held = mmap.mmap(held.fileno(), 0, trackfd=False)
+    with held:
+        changes = update(tmp_path, [first], release(wanted))
+    assert changes.app_files == ([] if hold == "read" else [AppFile(b"store")])
+    assert files_in(tmp_path) == (wanted if hold == "read" else {"store": TEXT})
+
+
+@pytest.mark.parametrize(
+    ("name", "content", "beside", "its_content", "is_companion"),
+    [
+        ("app.db", BINARY, "app.db-wal", "", True),
+        ("app.db", BINARY, ".app.db.anything", BINARY, True),
+        ("shop.mv.db", BINARY, "shop.trace.db", "a row", True),
+        ("store", BINARY, "store_redo/1", "a row", True),
+        ("lib/users.json", TEXT, "lib/users.json.journal", "a row", True),
+        ("users.json", TEXT, "users.json.lock", "", True),
+        ("logo.png", BINARY, "logos.png", BINARY, False),
+        ("logo.png", BINARY, "uploads/logo.png.webp", BINARY, False),
+        ("server", "\x7fELF\0", "server.log", "a line", False),
+        ("run.sh", "#!/bin/sh", "run.sh.log", "a line", False),
+        ("app.py", TEXT, "__pycache__/app.cpython-315.pyc", BINARY, False),
+        ("app.py", TEXT, "app.pyc", BINARY, False),
+        ("app.py", TEXT, "app.db", BINARY, False),
+        ("app.py", TEXT, "app.py~", "anything", False),
+        ("app.py", TEXT, "#app.py#", "anything", False),
+        ("app.py", TEXT, ".app.py.swp", BINARY, False),
+        ("app.py", TEXT, "app.py.orig", TEXT + "an edit", False),
+    ],
+)
+def test_file_with_a_companion_stays_and_leftovers_do_not_count(
+    tmp_path, name, content, beside, its_content, is_companion
+):
+    first = release({name: content})
+    update(tmp_path, [Manifest()], first)
+    (tmp_path / beside).parent.mkdir(exist_ok=True)
+    (tmp_path / beside).write_text(its_content)
+    assert bool(update(tmp_path, [first], release({name: "new"})).conflicts) == is_companion
+    assert files_in(tmp_path) == {name: content if is_companion else "new", beside: its_content}
+
+
+def test_old_neighbour_of_a_text_counts_only_while_it_is_open(tmp_path):
+    first, second = release({"users": TEXT}), release({"users": "new"})
+    update(tmp_path, [Manifest()], first)
+    with (tmp_path / "users.1").open("w"):
+        os.utime(tmp_path / "users.1", (0, 0))
+        assert update(tmp_path, [first], second).app_files == [AppFile(b"users", b"users.1")]
+    assert not update(tmp_path, [first], second).conflicts
+
+
+def test_companion_that_was_sent_counts_once_the_server_has_written_it(tmp_path):
+    first = release({"app.db": BINARY, "app.db-wal": ""})
+    second = release({"app.db": BINARY * 2, "app.db-wal": ""})
+    update(tmp_path, [Manifest()], first)
+    assert not update(tmp_path, [first], second).conflicts
+    (tmp_path / "app.db-wal").write_text("a row")
+    assert update(tmp_path, [second], first).conflicts == [b"app.db"]
+
+
+def test_database_of_the_server_gets_no_journal_from_a_deploy(tmp_path):
+    first = release({"app.db": BINARY})
+    update(tmp_path, [Manifest()], first)
+    (tmp_path / "app.db").write_text(BINARY + "a row")
+    changes = update(tmp_path, [first], release({"app.db": BINARY, "app.db-wal": "a test row", "app.py": TEXT}))
+    assert changes.app_files == [AppFile(b"app.db-wal", b"app.db")]
+    assert files_in(tmp_path).keys() == {"app.db", "app.py"}
 
 
 def test_later_layer_covers_only_its_own_place():
