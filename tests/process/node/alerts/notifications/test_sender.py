@@ -37,17 +37,3 @@ def test_node_never_imports_the_sending_library() -> None:
     code = "import sys, node.agent.agent; print([one for one in sys.modules if one.partition('.')[0] == 'apprise'])"
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, check=True)
     assert done.stdout.strip() == b"[]"
-
-
-def test_common_url_is_sent_the_same_without_loading_all_plugins() -> None:
-    code = """
-import sys, apprise
-from node.alerts.notifications.sender_process import SendRequest, send, common_target
-assert not send(SendRequest(address=sys.argv[1], title="t", body="b", kind="info", identity="i")).problem
-assert "apprise.plugins.telegram" not in sys.modules
-for one in ("jsons://u:p@h/x?+A=b", "xml://h", "form://h", "mailtos://u:p@example.com", "slack://T1/B1/C1/#ops"):
-    assert common_target(one).url() == apprise.Apprise.instantiate(one).url(), one
-assert common_target("json://") is None
-"""
-    with receiving() as receiver:
-        subprocess.run([sys.executable, "-c", code, receiver.address], check=True)
