@@ -13,13 +13,11 @@ from pathlib import Path
 from typing import Final
 from urllib.parse import unquote, urlsplit
 
-import requests
-
 from orca.bundle.archive import Archive
 from orca.bundle.lock import NODE_PLATFORMS, PYTHON, SITE_PACKAGES, Pins, python_of
 from orca.errors import NotAvailableError
 from orca.host import host_certificates
-from orca.host.host_trust import trust_host_authorities
+from orca.host.requests_session import requests_session
 
 _MIRROR_VARIABLE: Final = "CONDA_CHANNEL_ALIAS"
 """Conda reads the address of a mirror from the same variable."""
@@ -109,8 +107,8 @@ def _download(name: str, hashes: tuple[str, ...]) -> bytes:
         if url.startswith("file:"):
             content = Path(unquote(urlsplit(url).path)).read_bytes()
         else:
-            trust_host_authorities()
-            response = requests.get(url, timeout=_SILENCE_S)
+            with requests_session() as session:
+                response = session.get(url, timeout=_SILENCE_S)
             response.raise_for_status()
             content = response.content
     except OSError as error:

@@ -23,7 +23,8 @@ VARIABLES = frozenset({"SSL_CERT_FILE", "SSL_CERT_DIR"})
 class _UsualChecks:
     """Turns off the strict checks of a certificate's form for `ssl`, and for the libraries that copy its defaults.
 
-    This is an import hook because loading OpenSSL at once would slow every command by a third.
+    Neither truststore nor those libraries have a setting for it. This is an import hook because loading OpenSSL at
+    once would slow every command by a third.
     """
 
     def find_spec(self, name: str, *_: object) -> None:
@@ -32,15 +33,18 @@ class _UsualChecks:
             vars(__import__("_ssl"))["VERIFY_X509_STRICT"] = 0
 
 
-def _use_host_authorities() -> None:
+def configure_openssl() -> None:
+    """Make this process use the host's authorities and curl's checks. Call it before anything imports `ssl`."""
+    sys.meta_path.insert(0, _UsualChecks())
     if not VARIABLES.isdisjoint(os.environ):
         return
-    own_bundle = f"{os.path.dirname(__file__)}/certifi/cacert.pem"  # for a host that has none
-    os.environ["SSL_CERT_FILE"] = next(filter(os.path.isfile, (*BUNDLES, own_bundle)), "")
+
+    own_bundle = f"{os.path.dirname(__file__)}/certifi/cacert.pem"  # a release has it, for a host that has none
+    if bundle := next(filter(os.path.isfile, (*BUNDLES, own_bundle)), ""):
+        os.environ["SSL_CERT_FILE"] = bundle
     if os.path.isdir(DIRECTORY):
         os.environ["SSL_CERT_DIR"] = DIRECTORY
 
 
 if __name__ == "sitecustomize":
-    _use_host_authorities()
-    sys.meta_path.insert(0, _UsualChecks())
+    configure_openssl()

@@ -1,17 +1,16 @@
-"""Make libraries trust the host's certificate authorities, or those in `SSL_CERT_FILE` and `SSL_CERT_DIR`.
+"""Trust the host's certificate authorities, or those in `SSL_CERT_FILE` and `SSL_CERT_DIR`.
 
-Orca's own connections do, through `client_context`. But `requests`, botocore, Apprise and others load
-certifi's list, which lacks a company's private authority. So a process that uses such a library calls
-`trust_host_authorities`, and a child process is started with `library_command`.
+Libraries load certifi's list instead, which lacks a company's private authority. So a connection gets its context from
+`client_context`, or its session from `requests_session`. Apprise and Lexicon take neither, so such libraries run in a
+child process that is started with `library_command`.
 
-Both accept what curl and Docker accept. Python by itself refuses an authority from a plain `openssl req -x509`.
+All accept what curl and Docker accept. Python by itself refuses an authority from a plain `openssl req -x509`.
 """
 
-import functools
 import os
 import runpy
 import sys
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from orca.host import host_certificates
 
@@ -25,14 +24,16 @@ def client_context(*, cafile: str | None = None, cadata: str | None = None) -> s
 
     context = ssl.create_default_context(cafile=cafile, cadata=cadata)
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT
-    if cafile is None and cadata is None:
-        _add_host_authorities(context)
+    if cafile is None and cadata is None and (bundle := _overlooked_bundle()):
+        context.load_verify_locations(bundle, host_certificates.DIRECTORY)
     return context
 
 
-def _add_host_authorities(context: ssl.SSLContext) -> None:
-    if bundle := _overlooked_bundle():
-        context.load_verify_locations(bundle, host_certificates.DIRECTORY)
+def authorities_file() -> str | None:
+    """Return the file with the host's authorities, for a library that would otherwise load certifi's."""
+    import ssl
+
+    return _overlooked_bundle() or ssl.get_default_verify_paths().cafile
 
 
 def _overlooked_bundle() -> str:
@@ -54,39 +55,20 @@ def library_command(module: str) -> list[str]:
     return [sys.executable, "-m", "orca.host.host_trust", module]
 
 
-@functools.cache
-def trust_host_authorities() -> None:
-    """From now on, a TLS context that asks for certifi's list gets the host's authorities instead.
+def configure_libraries() -> None:
+    """Give every TLS context of this process the host's authorities. Call it before anything imports `ssl`.
 
-    The libraries share no setting for this, and those that have one take a file or a directory, but not both.
+    Only a child process may do this, because truststore's contexts are not made for servers.
     """
-    import ssl
+    host_certificates.configure_openssl()
 
-    import certifi
+    import truststore
 
-    # `ssl.create_default_context` reads the flag there. Other contexts lose it when they load their authorities.
-    vars(sys.modules["_ssl"])["VERIFY_X509_STRICT"] = 0
-    paths = ssl.get_default_verify_paths()
-    # Without any, the executable uses certifi's too.
-    has_authorities = bool(paths.cafile or paths.capath or _overlooked_bundle())
-    load = ssl.SSLContext.load_verify_locations
-    load_defaults = ssl.SSLContext.set_default_verify_paths
-
-    def load_defaults_and_hosts(context: ssl.SSLContext) -> None:
-        load_defaults(context)
-        _add_host_authorities(context)
-
-    def load_or_replace(context: ssl.SSLContext, cafile: Any = None, capath: Any = None, cadata: Any = None) -> None:
-        context.verify_flags &= ~ssl.VERIFY_X509_STRICT
-        if has_authorities and cafile == certifi.where():
-            context.set_default_verify_paths()
-        else:
-            load(context, cafile, capath, cadata)
-
-    ssl.SSLContext.load_verify_locations = load_or_replace  # type: ignore[method-assign, assignment]
-    ssl.SSLContext.set_default_verify_paths = load_defaults_and_hosts  # type: ignore[method-assign, assignment]
+    truststore.inject_into_ssl()
+    if bundle := authorities_file():
+        os.environ.setdefault("REQUESTS_CA_BUNDLE", bundle)  # botocore reads it too
 
 
 if __name__ == "__main__":
-    trust_host_authorities()
+    configure_libraries()
     runpy.run_module(sys.argv.pop(1), run_name="__main__", alter_sys=True)

@@ -1,6 +1,7 @@
 """Convert spans, metrics and logs to OpenTelemetry's types. Importing this module loads its SDK."""
 
 from collections.abc import Iterable, Sequence
+from typing import Any
 
 from opentelemetry.exporter.otlp.proto.http.log_exporter import OTLPLogExporter
 from opentelemetry.exporter.otlp.proto.http.metric_exporter import OTLPMetricExporter
@@ -30,7 +31,7 @@ from prometheus_client.core import Metric
 
 from node.core.monitoring.log_export_queue import ExportBatch
 from node.core.monitoring.trace_spans import Span
-from orca.host.host_trust import trust_host_authorities
+from orca.host.requests_session import requests_session
 from orca.model.ids import split_service_id
 from orca.model.services.run_names import owner_of
 from orca.version import VERSION
@@ -44,13 +45,13 @@ class Collector:
     """A client for the collector at `url`, such as http://host:4318. Every call blocks for up to `timeout_s`."""
 
     def __init__(self, url: str, headers: dict[str, str], node: str, node_id: str, *, timeout_s: float) -> None:
-        trust_host_authorities()
         names = {"service.name": "orca", "service.version": VERSION, "host.name": node, "service.instance.id": node_id}
         self._resource = Resource(names)
         base = url.rstrip("/")
-        self._spans = OTLPSpanExporter(endpoint=f"{base}/v1/traces", headers=headers, timeout=timeout_s)
-        self._metrics = OTLPMetricExporter(endpoint=f"{base}/v1/metrics", headers=headers, timeout=timeout_s)
-        self._logs = OTLPLogExporter(endpoint=f"{base}/v1/logs", headers=headers, timeout=timeout_s)
+        settings: dict[str, Any] = {"headers": headers, "timeout": timeout_s}
+        self._spans = OTLPSpanExporter(endpoint=f"{base}/v1/traces", session=requests_session(), **settings)
+        self._metrics = OTLPMetricExporter(endpoint=f"{base}/v1/metrics", session=requests_session(), **settings)
+        self._logs = OTLPLogExporter(endpoint=f"{base}/v1/logs", session=requests_session(), **settings)
         self._node = node
 
     def send_spans(self, spans: Sequence[Span]) -> bool:

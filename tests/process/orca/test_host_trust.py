@@ -152,16 +152,16 @@ async def test_request_is_sent_only_if_the_host_trusts_the_server(client, way, s
 @pytest.mark.parametrize(
     "connect",
     [
-        "urlopen(url, context=host_trust.client_context())",
-        "host_trust.trust_host_authorities(); urlopen(url, context=ssl.create_default_context())",
-        "host_trust.trust_host_authorities(); import requests; requests.get(url)",
+        "import urllib.request; urllib.request.urlopen(url, context=host_trust.client_context())",
+        "host_trust.configure_libraries(); import urllib.request; urllib.request.urlopen(url)",
+        "host_trust.configure_libraries(); import requests; requests.get(url)",
+        "from orca.host.requests_session import requests_session; requests_session().get(url)",
     ],
 )
 def test_hosts_list_counts_although_pythons_openssl_has_its_own(connect, is_trusted, server, trust, tmp_path):
     trust("file" if is_trusted else "untrusted")
     program = f"""
-import os, ssl
-from urllib.request import urlopen
+import os
 from orca.host import host_certificates, host_trust
 host_certificates.BUNDLES = (os.environ.pop("SSL_CERT_FILE"),)
 host_certificates.DIRECTORY = os.environ.pop("SSL_CERT_DIR")
@@ -172,6 +172,28 @@ url = "https://{server.place}/"
 
     assert bool(server.requests) == is_trusted, done.stderr
     assert ("CERTIFICATE_VERIFY_FAILED" in done.stderr) != is_trusted
+
+
+@pytest.mark.parametrize(
+    "connect",
+    [
+        "host_trust.configure_libraries(); import requests; requests.get(url)",
+        "from orca.host.requests_session import requests_session; requests_session().get(url)",
+    ],
+)
+def test_certifis_list_does_not_count_beside_that_of_the_host(connect, authority, server, trust, tmp_path):
+    trust("untrusted")
+    (tmp_path / "certifi.pem").write_bytes(authority.pem)
+    program = f"""
+import certifi
+from orca.host import host_trust
+certifi.where = lambda: "{tmp_path / "certifi.pem"}"
+url = "https://{server.place}/"
+{connect}
+"""
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=60, check=False)
+
+    assert (server.requests, "CERTIFICATE_VERIFY_FAILED" in done.stderr) == (0, True), done.stderr
 
 
 async def test_registry_is_reached_through_the_daemons_proxy(server, trust, monkeypatch, nursery):

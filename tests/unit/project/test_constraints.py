@@ -139,6 +139,7 @@ def test_every_dependency_of_a_node_is_imported(all_modules) -> None:
     declared = {canonicalize_name(one.name) for one in needed}
     by_others = {"tzdata"}  # zoneinfo looks for it by itself
     by_others.add("pip")  # run as a program
+    by_others.add("certifi")  # a release names its file to OpenSSL
     by_others |= {library.distribution for library in LIBRARIES.values()}  # served to browsers
     assert sorted(declared - used - by_others) == [], "declared in pyproject.toml and imported by nobody"
 

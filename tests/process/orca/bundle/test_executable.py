@@ -18,6 +18,8 @@ from orca.cli.servers.release_delivery import UNPACKED_BYTES_MAX
 from tests.support.bundles import build_executable
 from tests.support.paths import ROOT
 
+pytestmark = pytest.mark.long
+
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
 GLIBC = ("c.so.6", "m.so.6", "dl.so.2", "pthread.so.0", "rt.so.1", "util.so.1", "resolv.so.2")
 IMPORT_EVERYTHING = """
@@ -35,7 +37,8 @@ print(ssl.create_default_context().cert_store_stats()["x509_ca"])
 """
 FETCH_WITH = {
     "ssl": "import sys, urllib.request; urllib.request.urlopen(sys.argv[1])",
-    "urllib3": "import orca.host.host_trust as t, requests, sys; t.trust_host_authorities(); requests.get(sys.argv[1])",
+    "urllib3": "import orca.host.host_trust as trust, sys; trust.configure_libraries()\n"
+    "import requests; requests.get(sys.argv[1])",
 }
 GREET_WITH_BINARY_NAME = r"""
 import contextlib, ssl
