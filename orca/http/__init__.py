@@ -6,6 +6,9 @@ requests get 408, and clients that stop reading are dropped. Oversized heads get
 handler sets the body limit. A handler's exception becomes a response through `on_error`, and a client's errors close
 only its own connection.
 
+The protocol and its limits are in `ServerConnection`. Wasm services use that directly, because their guests get each
+request as it came, and write the response while they read its body.
+
 A client disconnect does not cancel a handler, so a change that has started always finishes. It does end a
 `StreamResponse` immediately, even an idle one, so half-closed clients cannot receive streams. Disconnect detection
 starts once the request body has been read, so a streaming handler must read it. Up to 64 KiB of pipelined requests are

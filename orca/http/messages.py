@@ -22,8 +22,8 @@ class HttpLimits(msgspec.Struct, frozen=True, kw_only=True):
     """Per-connection limits, in seconds and bytes.
 
     `head_timeout_s` covers the whole request head, which stops clients that send one byte at a time. `body_timeout_s`
-    and `send_timeout_s` limit stalls, not the whole transfer, so large bodies can be slow. `body_bytes_max` is the
-    default limit of `Request.read`.
+    limits a stall and `send_timeout_s` each `send_bytes` of a response, so large bodies can be slow. `body_bytes_max`
+    is the default limit of `Request.read`.
     """
 
     head_bytes_max: int = 32 * 1024
@@ -31,6 +31,7 @@ class HttpLimits(msgspec.Struct, frozen=True, kw_only=True):
     idle_timeout_s: float = 75.0
     body_timeout_s: float = 30.0
     send_timeout_s: float = 30.0
+    send_bytes: int = 64 * 1024
     body_bytes_max: int = 8 * 2**20
 
 

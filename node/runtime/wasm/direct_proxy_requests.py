@@ -32,7 +32,7 @@ class InProcessRequest:
         """Handle a guest that has finished or produced output to stream. Runs on the event loop."""
         if self._is_relayed:
             return
-        whole = self._sink.unsent
+        whole = self._sink.composed
         if whole is not None and self._sink.outcome is not None and len(whole) <= RESPONSE_BYTES_MAX:
             self.response = whole
             self._end()

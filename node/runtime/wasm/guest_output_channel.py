@@ -41,8 +41,8 @@ class Sink:
         self._has_news = False
         self._is_flushed = False
         self._is_taken = False
-        self.unsent: bytes | None = None
-        """Set once the guest's thread has responded directly: the bytes that it could not send."""
+        self.composed: bytes | None = None
+        """The whole response to an in-process request, if the guest's thread has serialized it."""
         self._wake: Callable[[], None] | None = None
         call.before_sleep = self.flush
 

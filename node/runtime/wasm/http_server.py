@@ -1,4 +1,4 @@
-"""The HTTP server for one instance: h11 on trio, with one guest run per request.
+"""Serve the HTTP requests of one instance, each with one run of its guest. `ServerConnection` speaks the protocol.
 
 Connections, request sizes, concurrent runs and queued requests are all bounded. Error responses: 413 body too large;
 500 the guest trapped, ran out of memory or failed without output; 502 invalid guest output; 503 overloaded or stopping;
@@ -7,20 +7,21 @@ Connections, request sizes, concurrent runs and queued requests are all bounded.
 
 import socket
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Final
 
-import h11
 import msgspec
 import trio
 
 from node.runtime.wasm.byte_pipe import Pipe
 from node.runtime.wasm.direct_proxy_requests import InProcessRequest, read_request
-from node.runtime.wasm.fast_http_parser import compose_response
 from node.runtime.wasm.guest_output_channel import Handler, Sink
 from node.runtime.wasm.guest_threads import Call, Outcome, Pool, StopReason, Ticker
-from node.runtime.wasm.http_connection import SEND_S, BodyTooLargeError, Connection, DisconnectedError, Sender
-from node.runtime.wasm.wagi import MalformedOutputError, Request, Response
-from orca.errors import PortTakenError, RuntimeFailedError
+from node.runtime.wasm.wagi import MalformedOutputError, Request
+from orca.errors import InvalidRequestError, PayloadTooLargeError, PortTakenError, RuntimeFailedError
+from orca.http import HttpLimits
+from orca.http.fast_parser import compose_response
+from orca.http.server_connection import ClientGoneError, RequestHead, ServerConnection
 
 BODY_BYTES_MAX: Final = 10 * 2**20
 """For handlers that need the whole body before they start."""
@@ -31,8 +32,12 @@ RUNS_MAX: Final = 16
 WAITING_MAX: Final = 128
 """Queued requests per instance; further ones are rejected immediately."""
 _CONNECTIONS_MAX: Final = 1024
-_IDLE_S: Final = 75.0
+_HEAD_BYTES_MAX: Final = 64 * 1024
 _READ_S: Final = 30.0
+"""Time for the whole of a body that is not streamed."""
+_SEND_S: Final = 60.0
+_SEND_BYTES: Final = 2 * 2**20
+"""A client gets `_SEND_S` for this much, which covers what a guest can have waiting. A slow one occupies a run."""
 _GRACE_S: Final = 1.0
 """Time for a guest to end after its deadline or a stop, before its thread is abandoned."""
 
@@ -57,10 +62,16 @@ class Listener:
         self._ticker = ticker
         self._note = note
         self._limits = limits
+        self._http_limits = HttpLimits(
+            head_bytes_max=_HEAD_BYTES_MAX,
+            body_timeout_s=_READ_S + limits.request_timeout_s,  # a streamed body may pause while its guest runs
+            send_timeout_s=_SEND_S,
+            send_bytes=_SEND_BYTES,
+        )
         self._slots = trio.Semaphore(limits.runs_max)
         self._waiting = 0
         self._sockets: list[trio.socket.SocketType] = []
-        self._connections: dict[int, Connection] = {}
+        self._connections: dict[ServerConnection, trio.CancelScope] = {}
         self._calls: dict[int, Call] = {}
         self._is_closing = False
         self._port = 0
@@ -118,9 +129,10 @@ class Listener:
         """Stop accepting and wait for in-flight requests, interrupting them after `timeout_s`."""
         self._is_closing = True
         self.close_sockets()
-        for connection in tuple(self._connections.values()):
+        for connection, scope in self._connections.items():
+            connection.is_closing = True
             if connection.is_idle:
-                connection.scope.cancel()
+                scope.cancel()
         for allowed_s in (timeout_s, 2 * _GRACE_S):
             self._patience = trio.move_on_after(allowed_s)
             with self._patience:
@@ -128,8 +140,8 @@ class Listener:
                     self._settled = trio.Event()
                     await self._settled.wait()
             self.interrupt()
-        for connection in tuple(self._connections.values()):
-            connection.scope.cancel()
+        for scope in self._connections.values():
+            scope.cancel()
         self._drained.set()
 
     def abort_drain(self) -> None:
@@ -160,14 +172,7 @@ class Listener:
         def work() -> None:
             with self._ticker.running():
                 result = self._handler.run(request, call, sink)
-            found = self._claim_response(sink, result)
-            if found is not None:
-                response, body, output = found
-                sink.unsent = compose_response(response, body, is_head=request.method == "HEAD")
-                if sink.unsent is None:
-                    sink.unclaim(output)
-                else:
-                    self.sent_bytes += len(sink.unsent)
+            self._compose_short_response(request, sink, result)
             sink.end(result)
 
         def end() -> None:
@@ -188,9 +193,9 @@ class Listener:
     async def _continue_on(self, connected: socket.socket, request: Request, call: Call, sink: Sink) -> None:
         """Relay the response to an in-process request over a connection."""
 
-        async def relay(connection: Connection) -> None:
-            connection.expect_response(request.method)
-            await self._relay(connection, request, sink)
+        async def relay(connection: ServerConnection) -> None:
+            connection.assume_request(request.method)
+            await self._relay(connection, sink)
 
         try:
             await self._hold(trio.socket.from_stdlib_socket(connected), relay)
@@ -221,121 +226,94 @@ class Listener:
             nursery.start_soon(self._run_connection, accepted)
 
     async def _run_connection(self, sock: trio.socket.SocketType) -> None:
-        await self._hold(sock, self._serve_requests)
+        try:
+            remote_host = sock.getpeername()[0]
+            local_port = sock.getsockname()[1]
+        except OSError:  # already disconnected
+            sock.close()
+            return
 
-    async def _hold(self, sock: trio.socket.SocketType, use: Callable[[Connection], Awaitable[None]]) -> None:
-        """Serve one connection until it closes; connection errors are contained."""
+        async def serve(connection: ServerConnection) -> None:
+            respond = partial(self._serve_request, connection, remote_host, local_port)
+            await connection.serve(respond, partial(_reject, connection))
+
+        await self._hold(sock, serve)
+
+    async def _hold(self, sock: trio.socket.SocketType, use: Callable[[ServerConnection], Awaitable[None]]) -> None:
+        """Use one connection until it closes or a drain ends it; connection errors are contained."""
         with sock, trio.CancelScope() as scope:
-            try:
-                sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-                connection = Connection(sock, scope)
-            except OSError:  # already disconnected
-                return
-            self._connections[id(connection)] = connection
+            connection = ServerConnection(trio.SocketStream(sock), self._http_limits)
+            connection.is_closing = self._is_closing
+            self._connections[connection] = scope
             try:
                 await use(connection)
-            except DisconnectedError:
+            except ClientGoneError:
                 pass
             finally:
-                del self._connections[id(connection)]
+                del self._connections[connection]
 
-    async def _serve_requests(self, connection: Connection) -> None:
-        http = connection.http
-        while True:
-            connection.is_idle = True
-            connection.limit(_IDLE_S)
-            try:
-                request = await self._next_request(connection)
-            except BodyTooLargeError:
-                text = f"the request body is larger than {self._limits.body_bytes_max} bytes"
-                await self._reject(connection, 413, text)
-                return
-            except h11.RemoteProtocolError as error:
-                if http.our_state in (h11.IDLE, h11.SEND_RESPONSE):
-                    await self._reject(connection, error.error_status_hint, "the request is malformed")
-                return
-            if request is None:
-                return
-            connection.is_idle = False
-            self.in_flight += 1
-            try:
-                await self._respond(connection, request)
-            finally:
-                self.in_flight -= 1
-                if not self.in_flight:
-                    self._settled.set()
-            if connection.end_plain():
-                if self._is_closing:
-                    return
-                continue
-            if http.their_state is h11.SEND_BODY:
-                await connection.linger()
-            if self._is_closing or http.our_state is not h11.DONE or http.their_state is not h11.DONE:
-                return
-            http.start_next_cycle()
-
-    async def _next_request(self, connection: Connection) -> Request | None:
-        """Return the next request, or None at end of stream. Raises `BodyTooLargeError` or h11's errors."""
-        plain = await connection.next_plain()
-        if plain is None:
-            event = await connection.next_event()
-            if not isinstance(event, h11.Request):
-                return None
-            connection.limit(_READ_S)
-            return await self._read_request(connection, event)
-        return Request(
-            method=plain[0].decode("ascii"),
-            target=plain[1],
-            http_version="1.1",
-            headers=plain[2],
-            remote_host=connection.remote_host,
-            local_port=connection.local_port,
+    async def _serve_request(
+        self, connection: ServerConnection, remote_host: str, local_port: int, head: RequestHead
+    ) -> None:
+        try:
+            body = await self._read_body(connection, head)
+        except PayloadTooLargeError as error:
+            await _reject(connection, 413, str(error))
+            return
+        except InvalidRequestError as error:
+            await _reject(connection, 400, str(error))
+            return
+        request = Request(
+            method=head.method,
+            target=head.target,
+            http_version=head.http_version,
+            headers=head.headers,
+            body=body,
+            remote_host=remote_host,
+            local_port=local_port,
         )
 
-    async def _read_request(self, connection: Connection, event: h11.Request) -> Request:
-        """Read a request with its body, unless that is left on the connection to be streamed."""
-        headers = list(event.headers)
-        length = next((int(value) for name, value in headers if name == b"content-length"), 0)
-        is_long = length > _BUFFERED_BYTES_MAX or any(name == b"transfer-encoding" for name, _ in headers)
-        return Request(
-            method=event.method.decode("ascii"),
-            target=event.target,
-            http_version=event.http_version.decode("ascii"),
-            headers=headers,
-            body=b"" if is_long and self._handler.streams_bodies else await self._read_body(connection, length),
-            remote_host=connection.remote_host,
-            local_port=connection.local_port,
-        )
+        self.in_flight += 1
+        try:
+            await self._respond(connection, request)
+        finally:
+            self.in_flight -= 1
+            if not self.in_flight:
+                self._settled.set()
 
-    async def _read_body(self, connection: Connection, length: int) -> bytes:
+    async def _read_body(self, connection: ServerConnection, head: RequestHead) -> bytes:
+        """Return the request's body, or nothing if it is left on the connection to be streamed.
+
+        Raises `PayloadTooLargeError` and `InvalidRequestError`.
+        """
+        if not connection.has_unread_body:
+            return b""
+        length = next((int(value) for name, value in head.headers if name == b"content-length"), 0)
+        is_long = length > _BUFFERED_BYTES_MAX or any(name == b"transfer-encoding" for name, _ in head.headers)
+        if is_long and self._handler.streams_bodies:
+            return b""
+
         limit = self._limits.body_bytes_max
+        too_large = f"the request body is larger than {limit} bytes"
         if length > limit:
-            raise BodyTooLargeError
-        pieces: list[bytes] = []
-        size = 0
-        while True:
-            piece = await connection.next_event()
-            if not isinstance(piece, h11.Data):
-                break
-            size += len(piece.data)
-            if size > limit:
-                raise BodyTooLargeError
-            pieces.append(bytes(piece.data))
-        if not isinstance(piece, h11.EndOfMessage):
-            raise DisconnectedError
-        self._count_received(size)
-        return b"".join(pieces)
+            raise PayloadTooLargeError(too_large)
+        body = bytearray()
+        with trio.move_on_after(_READ_S) as scope:
+            while piece := await connection.body_piece():
+                body += piece
+                if len(body) > limit:
+                    raise PayloadTooLargeError(too_large)
+        if scope.cancelled_caught:
+            raise ClientGoneError
+        self.received_bytes += len(body)
+        return bytes(body)
 
-    def _count_received(self, size_bytes: int) -> None:
-        self.received_bytes += size_bytes
-
-    async def _respond(self, connection: Connection, request: Request) -> None:
+    async def _respond(self, connection: ServerConnection, request: Request) -> None:
         limits = self._limits
         if self._is_closing:
-            return await self._reject(connection, 503, "the instance is stopping")
+            return await _reject(connection, 503, "the instance is stopping")
         if self._waiting >= limits.waiting_max:
-            return await self._reject(connection, 503, "too many requests are queued for this instance")
-        connection.limit(2 * limits.request_timeout_s + _GRACE_S + SEND_S)
+            return await _reject(connection, 503, "too many requests are queued for this instance")
         is_turn = True
         try:
             self._slots.acquire_nowait()
@@ -348,46 +326,58 @@ class Listener:
                     self._waiting -= 1
             is_turn = not scope.cancelled_caught
         if not is_turn:
-            return await self._reject(connection, 503, "timed out waiting for this instance to become free")
+            return await _reject(connection, 503, "timed out waiting for this instance to become free")
         try:
             await self._run_guest(connection, request)
         finally:
             self._slots.release()
         return None
 
-    async def _run_guest(self, connection: Connection, request: Request) -> None:
+    async def _run_guest(self, connection: ServerConnection, request: Request) -> None:
+        await connection.invite_body()  # now, so that it is not sent at the same time as the response
         call = Call(self._limits.request_timeout_s)
         sink = Sink(call, trio.lowlevel.current_trio_token())
         self._calls[id(call)] = call
         pipe = None
-        if not connection.is_plain and connection.http.their_state is h11.SEND_BODY:
+        if connection.has_unread_body:
             pipe = Pipe(trio.lowlevel.current_trio_token(), call.wakeup)
             request = msgspec.structs.replace(request, streamed_body=pipe)
 
         def work() -> None:
             with self._ticker.running():
                 result = self._handler.run(request, call, sink)
-            if pipe is None:  # otherwise a task is using the connection
-                self._respond_from_thread(connection, request, sink, result)
             sink.end(result)
 
         try:
             self._pool.submit(work)
             if pipe is None:
-                await self._relay(connection, request, sink)
+                await self._relay(connection, sink)
             else:
-                await self._relay_both_ways(connection, request, sink, pipe)
+                await self._relay_both_ways(connection, sink, pipe)
         finally:
             await self._finish_call(call, sink)
 
-    async def _relay_both_ways(self, connection: Connection, request: Request, sink: Sink, body: Pipe) -> None:
+    async def _relay_both_ways(self, connection: ServerConnection, sink: Sink, body: Pipe) -> None:
         try:
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(connection.pass_body, body, self._count_received)
-                await self._relay(connection, request, sink)
+                nursery.start_soon(self._pass_body, connection, body)
+                await self._relay(connection, sink)
                 nursery.cancel_scope.cancel()
-        except* DisconnectedError:
-            raise DisconnectedError from None
+        except* ClientGoneError:
+            raise ClientGoneError from None
+
+    async def _pass_body(self, connection: ServerConnection, pipe: Pipe) -> None:
+        """Read the request's body into `pipe`, as fast as the guest takes it."""
+        try:
+            while piece := await connection.body_piece():
+                self.received_bytes += len(piece)
+                await pipe.send(piece)
+            pipe.trailers = connection.trailers
+            pipe.end()
+        except InvalidRequestError, ClientGoneError:
+            pipe.end("HTTP-protocol-error")
+        finally:
+            pipe.end("connection-terminated")
 
     async def _finish_call(self, call: Call, sink: Sink) -> None:
         """Interrupt the guest if it is still running, wait briefly for it and release its call."""
@@ -413,108 +403,104 @@ class Listener:
         elif ended.exit_code and ended.reason is None:
             self._note(f"request failed: exit code {ended.exit_code}")
 
-    def _respond_from_thread(self, connection: Connection, request: Request, sink: Sink, result: Outcome) -> None:
-        """Send a short, successful response directly from the guest's thread.
-
-        This skips the wait for the event loop, about a sixth of a request's time. The connection's task stays idle once
-        the output is claimed.
-        """
-        found = self._claim_response(sink, result)
-        if found is None:
-            return
-        response, body, _ = found
-        data: bytes | None = None
-        if connection.is_plain and not self._is_closing:
-            data = compose_response(response, body, is_head=request.method == "HEAD")
-        if data is None:
-            data = Sender(connection, request, response, self._is_closing).compose(len(body), body)
-        sink.unsent = connection.try_send(data)
-        self.sent_bytes += len(data)
-
-    def _claim_response(self, sink: Sink, result: Outcome) -> tuple[Response, bytes, bytes] | None:
-        """Claim a short, successful response and return its head, body and raw output. Runs in the guest's thread."""
+    def _compose_short_response(self, request: Request, sink: Sink, result: Outcome) -> None:
+        """Serialize a short, successful response to an in-process request into `sink`. Runs in the guest's thread."""
         if result.is_trap or result.reason is not None or result.exit_code or sink.trailers:
-            return None
+            return
         output = sink.claim()
         if output is None:
-            return None
+            return
         try:
             found = self._handler.read_head(sink, output, is_whole=True)
         except MalformedOutputError:
             found = None
-        if found is None:
-            sink.unclaim(output)
-            return None
-        return *found, output
+        if found is not None:
+            head, body = found
+            is_head = request.method == "HEAD"
+            sink.composed = compose_response(head.status, head.headers, body, is_head=is_head, length=head.length)
 
-    async def _relay(self, connection: Connection, request: Request, sink: Sink) -> None:
+        if sink.composed is None:
+            sink.unclaim(output)
+        else:
+            self.sent_bytes += len(sink.composed)
+
+    async def _relay(self, connection: ServerConnection, sink: Sink) -> None:
         """Stream a running guest's output to the client."""
         output = b""
-        sender: Sender | None = None
+        is_begun = False
+        sent_before = connection.sent_bytes
         patience_s = self._limits.request_timeout_s + _GRACE_S
-        with trio.move_on_after(patience_s) as scope:
-            await sink.wait()
         while True:
+            with trio.move_on_after(patience_s) as scope:
+                await sink.wait()
             is_complete = sink.is_complete  # read first: it is set after the last write
             taken, is_ended = sink.take()
-            if sink.unsent is not None:
-                if sink.unsent:
-                    connection.limit(SEND_S)
-                    await connection.send(sink.unsent)
+            if sink.composed is not None:
+                await connection.send_bytes(sink.composed)
                 return
-            if sender is not None:
-                await sender.body(taken)
+            if is_begun:
+                await connection.send_piece(taken)
             else:
                 output += taken
+
             is_late = scope.cancelled_caught and not is_ended
             is_complete = is_complete or (is_ended and sink.is_complete)
             failure = None if is_complete else _failure(sink.outcome, output, is_late=is_late)
-            if failure is None and sender is None:
+            if failure is not None:
+                if not is_begun:
+                    await _reject(connection, *failure)
+                return
+
+            if is_begun:
+                if is_ended or is_complete:
+                    await connection.send_end(sink.trailers)
+            else:
                 try:
-                    found = self._handler.read_head(sink, output, is_whole=is_ended)
+                    is_begun = await self._begin(connection, sink, output, is_ended=is_ended, is_complete=is_complete)
                 except MalformedOutputError as error:
                     self._note(f"the guest's output is not a valid response: {error}")
-                    failure = (502, f"the guest's output is not a valid response: {error}")
-                else:
-                    if found is not None:
-                        # A guest that runs on after its response would hold up the connection's next request.
-                        is_last = self._is_closing or (is_complete and not is_ended)
-                        sender = Sender(connection, request, found[0], is_last)
-                        is_whole = (is_ended or is_complete) and not sink.trailers
-                        await sender.head(len(found[1]) if is_whole else None, found[1])
-            if failure is not None:
-                if sender is None:
-                    await self._reject(connection, *failure)
-                else:
-                    connection.http.send_failed()
-                return
+                    await _reject(connection, 502, f"the guest's output is not a valid response: {error}")
+                    return
             if is_ended or is_complete:
-                assert sender is not None, "a finished response has a head or a failure"
-                await sender.end(sink.trailers)
-                self.sent_bytes += sender.sent_bytes
-                connection.limit(patience_s + SEND_S)
-                with trio.move_on_after(patience_s):
-                    await sink.wait_for_end()
-                return
-            connection.limit(patience_s + SEND_S)
-            with trio.move_on_after(patience_s) as scope:
-                await sink.wait()
+                assert is_begun, "a finished response has a head or a failure"
+                break
 
-    async def _reject(self, connection: Connection, status: int, text: str) -> None:
-        """Send an error response that closes the connection."""
-        http = connection.http
-        body = f"{status} {text}\n".encode()
-        headers = [
-            (b"content-type", b"text/plain; charset=utf-8"),
-            (b"content-length", str(len(body)).encode()),
-            (b"connection", b"close"),
-        ]
-        connection.limit(SEND_S)
-        response = h11.Response(status_code=status, headers=headers)
-        pieces = [http.send(response) or b""]
-        pieces.append(http.send(h11.Data(data=body)) or b"")
-        pieces.append(http.send(h11.EndOfMessage()) or b"")
-        await connection.send(b"".join(pieces))
+        self.sent_bytes += connection.sent_bytes - sent_before
+        if not is_ended:
+            with trio.move_on_after(patience_s):
+                await sink.wait_for_end()
+
+    async def _begin(
+        self, connection: ServerConnection, sink: Sink, output: bytes, *, is_ended: bool, is_complete: bool
+    ) -> bool:
+        """Send as much of the response as `output` has, and return whether that includes its head.
+
+        Raises `MalformedOutputError`.
+        """
+        found = self._handler.read_head(sink, output, is_whole=is_ended)
+        if found is None:
+            return False
+        head, body = found
+        if is_complete and not is_ended:
+            # A guest that runs on after its response would hold up the connection's next request.
+            connection.is_closing = True
+
+        is_whole = is_ended or is_complete
+        if is_whole and not sink.trailers:
+            await connection.send_response(head.status, head.headers, body, head.length)
+            return True
+        await connection.send_head(head.status, head.headers, head.length)
+        await connection.send_piece(body)
+        if is_whole:
+            await connection.send_end(sink.trailers)
+        return True
+
+
+async def _reject(connection: ServerConnection, status: int, text: str) -> None:
+    """Send an error response that closes the connection."""
+    connection.is_closing = True
+    headers = [(b"content-type", b"text/plain; charset=utf-8")]
+    await connection.send_response(status, headers, f"{status} {text}\n".encode())
 
 
 def _failure(ended: Outcome | None, output: bytes, *, is_late: bool) -> tuple[int, str] | None:

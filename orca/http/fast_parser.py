@@ -7,8 +7,9 @@ a tenth of the time here. Anything else returns None and goes to h11. Tests chec
 import re
 from typing import Final
 
-from node.runtime.wasm.wagi import Headers, Response
+type RawHeaders = list[tuple[bytes, bytes]]
 
+BODILESS_STATUSES: Final = frozenset({204, 304})
 BYTES_MAX: Final = 8 * 1024
 _HEADERS_MAX: Final = 64
 _HEAD: Final = re.compile(
@@ -22,14 +23,14 @@ _NAME: Final = re.compile(rb"[!#$%&'*+.^_`|~0-9A-Za-z-]+")
 _VALUE: Final = re.compile(rb"[!-~](?:[\t -~]*[!-~])?")
 
 
-def parse_request(data: bytes) -> tuple[bytes, bytes, Headers] | None:
+def parse_request(data: bytes) -> tuple[bytes, bytes, RawHeaders] | None:
     """Return the method, target and lower-cased headers if `data` is exactly one plain request, else None."""
     if len(data) > BYTES_MAX:
         return None
     match = _HEAD.fullmatch(data)
     if match is None:
         return None
-    headers: Headers = []
+    headers: RawHeaders = []
     hosts = 0
     for line in match[3].split(b"\r\n")[:-1]:
         name, _, value = line.partition(b": ")
@@ -43,21 +44,24 @@ def parse_request(data: bytes) -> tuple[bytes, bytes, Headers] | None:
     return match[1], match[2], headers
 
 
-def compose_response(response: Response, body: bytes, *, is_head: bool) -> bytes | None:
+def compose_response(
+    status: int, headers: RawHeaders, body: bytes, *, is_head: bool, length: int | None = None
+) -> bytes | None:
     """Serialize a complete keep-alive response, or return None if it needs h11.
 
-    With `is_head`, the body only determines Content-Length.
+    Content-Length is `length`, or else the size of the body. With `is_head`, the body is left out.
     """
-    if not 200 <= response.status <= 599:
+    if not 200 <= status <= 599:
         return None
-    is_bodiless = response.status in (204, 304)
-    lines = [b"HTTP/1.1 %d \r\n" % response.status]
-    for name, value in response.headers:
+    is_bodiless = status in BODILESS_STATUSES
+    lines = [b"HTTP/1.1 %d \r\n" % status]
+    for name, value in headers:
         is_valid = _NAME.fullmatch(name) is not None and _VALUE.fullmatch(value) is not None
         if not is_valid or name.lower() in _NOT_PLAIN:
             return None
         lines.append(b"%b: %b\r\n" % (name, value))
-    length = len(body) if response.length is None else response.length
+    if length is None:
+        length = len(body)
     lines.append(b"\r\n" if is_bodiless else b"content-length: %d\r\n\r\n" % length)
     if not (is_head or is_bodiless):
         lines.append(body)

@@ -5,13 +5,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.runtime.wasm.fast_http_parser import BYTES_MAX, compose_response, parse_request
-from node.runtime.wasm.wagi import Headers, Response
+from orca.http.fast_parser import BYTES_MAX, RawHeaders, compose_response, parse_request
 
 GET = b"GET / HTTP/1.1\r\nhost: a\r\n"
 
 
-def read_with_h11(data: bytes) -> tuple[bytes, bytes, Headers] | None:
+def read_with_h11(data: bytes) -> tuple[bytes, bytes, RawHeaders] | None:
     """The same from h11: one request without a body and nothing after it; None for all else."""
     http = h11.Connection(h11.SERVER)
     try:
@@ -117,14 +116,14 @@ def test_lines_of_any_proper_fields_are_read_as_h11_reads_them(fields: list[tupl
     assert found is None or found == read_with_h11(data)
 
 
-def written_by_h11(response: Response, body: bytes, method: bytes) -> bytes:
+def written_by_h11(status: int, headers: RawHeaders, body: bytes, method: bytes) -> bytes:
     http = h11.Connection(h11.SERVER)
     http.receive_data(method + b" / HTTP/1.1\r\nhost: a\r\n\r\n")
     http.next_event()
     http.next_event()
-    has_body = response.status not in (204, 304)
-    headers = [*response.headers, *([(b"content-length", str(len(body)).encode())] if has_body else [])]
-    data = http.send(h11.Response(status_code=response.status, headers=headers)) or b""
+    has_body = status not in (204, 304)
+    headers = [*headers, *([(b"content-length", str(len(body)).encode())] if has_body else [])]
+    data = http.send(h11.Response(status_code=status, headers=headers)) or b""
     if method != b"HEAD" and has_body:
         data += http.send(h11.Data(data=body)) or b""
     data += http.send(h11.EndOfMessage()) or b""
@@ -137,8 +136,8 @@ def written_by_h11(response: Response, body: bytes, method: bytes) -> bytes:
 @pytest.mark.parametrize("body", [b"", b"hello", bytes(range(256))])
 def test_plain_response_is_written_as_h11_writes_it(method: bytes, status: int, body: bytes) -> None:
     headers = [(b"content-type", b"text/plain; charset=utf-8"), (b"x-two", b"a\tb"), (b"x-two", b"c")]
-    response = Response(status=status, headers=headers)
-    assert compose_response(response, body, is_head=method == b"HEAD") == written_by_h11(response, body, method)
+    composed = compose_response(status, headers, body, is_head=method == b"HEAD")
+    assert composed == written_by_h11(status, headers, body, method)
 
 
 @pytest.mark.parametrize(
@@ -158,4 +157,4 @@ def test_plain_response_is_written_as_h11_writes_it(method: bytes, status: int, 
     ],
 )
 def test_response_that_is_unusual_is_left_to_h11(status: int, header: tuple[bytes, bytes]) -> None:
-    assert compose_response(Response(status=status, headers=[header]), b"", is_head=False) is None
+    assert compose_response(status, [header], b"", is_head=False) is None
