@@ -8,7 +8,6 @@ from pathlib import Path
 from typing import Final
 
 from simulations.bench import (
-    cause_ranking_accuracy,
     compose_plan_time,
     consensus,
     container_recovery_time,
@@ -23,7 +22,6 @@ from simulations.bench import (
 from simulations.bench.report import Measurement, print_progress, show
 
 BENCHES: Final[dict[str, Callable[[], list[Measurement]]]] = {
-    "causes": cause_ranking_accuracy.main,
     "failover": leader_failover.main,
     "heal": container_recovery_time.main,
     "idle": idle_resource_usage.main,

@@ -13,16 +13,15 @@ from urllib.parse import urlencode
 import pytest
 
 from simulations.bench.system.incidents.bench_node import bench_node
-from simulations.bench.system.incidents.definition import load_set
 from simulations.bench.system.incidents.images import load_images
 from simulations.bench.system.incidents.project import Project
 from simulations.bench.system.incidents.services import PASSWORD
 from tests.support.llama_model import INSTALLED_MODEL
 from tests.support.paths import ROOT
 from tests.support.waiting import WaitTimeoutError, pause, until
+from tests.system.everyday_incidents import IMAGES, INCIDENTS
 
 pytestmark = [pytest.mark.steps, pytest.mark.alone]  # on a busy machine, more services are rightly called slow
-INCIDENTS, IMAGES = load_set("everyday")
 TIMEOUT_S = 180
 MODEL_TIMEOUT_S = 600
 """Eight summaries take a minute on two idle cores, but in a full run the unit tests share those cores."""

@@ -6,22 +6,20 @@ import pytest
 
 from simulations.bench.system.incidents.images import load_images
 from simulations.bench.system.incidents.multi_host import runner
-from simulations.bench.system.incidents.multi_host.definition import load_set
 from simulations.bench.system.incidents.multi_host.site import Site
 from tests.support.hosts.cluster import running_cluster, wait_for
 from tests.support.hosts.engines import old_docker
 from tests.support.hosts.webhook import webhook_channel
+from tests.system.host_incidents import IMAGES, INCIDENTS
 
 pytestmark = pytest.mark.steps
-INCIDENTS, IMAGES = load_set("development")
 LOAD_RULES = ("gossip-slow", "gossip-false-positives", "node-memory", "disk-pressure", "clock-skew")
 """Alerts about the machine that runs the tests."""
 
 
 @pytest.fixture(scope="module")
 def cluster():
-    images = [image for image in IMAGES if image.tag in {"orders:3.0", "orders:4.2", "limiter:1.0"}]
-    with running_cluster([old_docker()] * 3, configure=lambda host: load_images(images, host.docker)) as running:
+    with running_cluster([old_docker()] * 3, configure=lambda host: load_images(IMAGES, host.docker)) as running:
         for rule in LOAD_RULES:
             Site(running, "n1").call("POST", "/v1/silences", {"rule": rule, "ttl_s": 3600, "reason": "busy machine"})
         yield running

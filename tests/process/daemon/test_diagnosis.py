@@ -3,11 +3,10 @@
 import pytest
 
 from simulations.bench.system.incidents.definition import Stop
-from simulations.bench.system.incidents.development import apps
-from simulations.bench.system.incidents.development.incidents import DB, PROXY, catalog, orders
 from simulations.bench.system.incidents.images import load_images
 from simulations.bench.system.incidents.project import Project
 from simulations.bench.system.incidents.services import nginx, service_file
+from simulations.bench.system.incidents.shop import DB, IMAGES, PROXY, catalog, orders
 from tests.process.daemon import short_timers
 from tests.process.daemon.terminal import terminal
 from tests.process.node.alerts.notifications.receiver import receiving
@@ -20,7 +19,7 @@ TRAFFIC = {"front": "/orders", "api": "/orders"}
 
 @pytest.fixture(scope="module")
 def node():
-    load_images(apps.IMAGES)
+    load_images(IMAGES)
     with running_node(program=short_timers.PROGRAM) as running:
         yield running
 

@@ -5,7 +5,7 @@ from msgspec.structs import replace
 from node.alerts.diagnosis.headline import alert_headline
 from node.alerts.report.builder import Readings, build_report
 from orca.model.alerts.views import AlertSummary, SummaryAuthor
-from simulations.bench.incidents import Incident, diagnosed_alert, diagnosis_of
+from tests.support.node.incidents import Incident, diagnosed_alert, diagnosis_of
 
 
 def alert_with_log(output):

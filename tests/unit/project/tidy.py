@@ -201,7 +201,6 @@ def orphans(modules: Iterable[Module], entry_points: Iterable[str], texts: Itera
                 "tests/support/apps/office/",
                 "tests/system/apps/catalog/",
                 "tests/bed.py",
-                "tests/bench.py",
             )
         )
         is_program |= module.path.startswith("tests/recorded/") and '__name__ == "__main__"' in module.text

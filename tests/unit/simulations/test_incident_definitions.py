@@ -5,7 +5,7 @@ import re
 import pytest
 
 from orca.specs.text_loader import load_text
-from simulations.bench.system.incidents.definition import SETS, load_set
+from simulations.bench.system.incidents.catalog.incidents import IMAGES, INCIDENTS
 from simulations.bench.system.incidents.images import REPOSITORY, SERVER_IMAGES
 from simulations.bench.system.incidents.nights import apps as night_apps
 from simulations.bench.system.incidents.nights.__main__ import NIGHTS
@@ -14,9 +14,7 @@ from simulations.bench.system.incidents.nights.nodes import NODES_MAX
 from simulations.bench.system.incidents.nights.truth import contradictions
 from simulations.bench.system.incidents.services import service_file
 from simulations.bench.system.questions import scenario
-from simulations.bench.system.questions.question import load_questions
-
-SIZES = {"development": 22, "held_out": 22, "everyday": 8, "while_running": 8, "on_call": 20, "unseen": 30, "fresh": 30}
+from simulations.bench.system.questions.catalog import QUESTIONS
 
 
 def check_services(project, services, images):
@@ -26,51 +24,27 @@ def check_services(project, services, images):
         assert service["image"] in known or service["pull"] != "never"
 
 
-@pytest.mark.parametrize("name", SETS)
-def test_incidents_load_and_their_service_files_parse(name):
-    incidents, images = load_set(name)
-    assert (
-        len({one.name for one in incidents}) == len({one.project for one in incidents}) == len(incidents) == SIZES[name]
-    )
-    for incident in incidents:
-        check_services(incident.project, incident.baseline + incident.deployed, images)
-        names = {service["name"] for service in incident.baseline}
-        assert {incident.root, incident.affected or incident.root, *(incident.traffic or ())} <= names
+def test_incidents_load_and_their_service_files_parse():
+    names = {incident.name for incident in INCIDENTS}
+    projects = {incident.project for incident in INCIDENTS}
+    assert len(names) == len(projects) == len(INCIDENTS) == 40
+    assert len({image.tag for image in IMAGES}) == len(IMAGES)
+
+    for incident in INCIDENTS:
+        check_services(incident.project, incident.baseline + incident.deployed, IMAGES)
+        services = {service["name"] for service in incident.baseline}
+        assert {incident.root, incident.affected or incident.root, *(incident.traffic or ())} <= services
         re.compile(incident.proof)
-        re.compile(incident.forbidden)
 
 
-@pytest.mark.parametrize("name", ["development", "held_out"])
-def test_questions_load_and_reject_an_empty_answer(name):
+def test_questions_say_what_a_good_answer_is_and_their_scenario_parses():
     check_services(scenario.PROJECT, scenario.SERVICES, scenario.IMAGES)
-    questions = load_questions(name)
-    assert len(questions) == 20
-    assert sum(bool(question.earlier) for question in questions) == 4
-    assert all(question.problems({"statements": [{"text": ""}]}) for question in questions)
+    assert len({question.text for question in QUESTIONS}) == 30
+    assert all(question.good for question in QUESTIONS)
 
 
-def test_unseen_sets_say_what_a_good_result_is():
-    incidents, _ = load_set("unseen")
-    assert all(incident.truth and incident.fixes for incident in incidents)
-
-    questions = load_questions("unseen")
-    assert len({question.text for question in questions}) == 30
-    assert all(question.good for question in questions)
-
-
-def test_fresh_incidents_have_labels_and_share_no_name_or_image_with_another_set():
-    incidents, images = load_set("fresh")
-    assert all(incident.truth and incident.fixes for incident in incidents)
-
-    for name in SETS.keys() - {"fresh"}:
-        other_incidents, other_images = load_set(name)
-        assert not {incident.name for incident in incidents} & {incident.name for incident in other_incidents}
-        assert not {image.tag for image in images} & {image.tag for image in other_images}
-
-
-def test_programs_of_the_fresh_incidents_and_the_nights_compile():
-    _, images = load_set("fresh")
-    for image in (*images, *night_apps.IMAGES):
+def test_programs_of_the_incidents_and_the_nights_compile():
+    for image in (*IMAGES, *night_apps.IMAGES):
         for path, text in image.files.items():
             if path.endswith(".py"):
                 compile(text, f"{image.tag}/{path}", "exec")

@@ -3,21 +3,18 @@
 import itertools
 import re
 
-import pytest
-
-from simulations.bench.system.incidents.multi_host.definition import SETS, load_set
+from simulations.bench.system.incidents.multi_host.apps import IMAGES
+from simulations.bench.system.incidents.multi_host.incidents import INCIDENTS
 from tests.unit.simulations.test_incident_definitions import check_services
 
 
-@pytest.mark.parametrize("name", SETS)
-def test_incidents_load_and_their_service_files_parse(name):
-    incidents, images = load_set(name)
-    assert len({one.name for one in incidents}) == len(incidents) == 15
-    projects = [project for incident in incidents for project in incident.projects]
+def test_incidents_load_and_their_service_files_parse():
+    assert len({one.name for one in INCIDENTS}) == len(INCIDENTS) == 15
+    projects = [project for incident in INCIDENTS for project in incident.projects]
     assert not any(one in other for one, other in itertools.permutations(projects, 2))
-    for incident in incidents:
+    for incident in INCIDENTS:
         for project, services in incident.projects.items():
-            check_services(project, services, images)
+            check_services(project, services, IMAGES)
         known = {f"{project}/{one['name']}" for project, ones in incident.projects.items() for one in ones}
         assert {incident.roots[0], *incident.traffic} <= {*known, "n1", "n2", "n3"}
         re.compile(incident.proof)

@@ -1,4 +1,4 @@
-"""Run a set of incidents and print the scores. The exit code is 1 if an incident could not be caused."""
+"""Run the incidents and print the scores. The exit code is 1 if an incident could not be caused."""
 
 import argparse
 import sys
@@ -6,8 +6,8 @@ import time
 from concurrent.futures import ThreadPoolExecutor, as_completed
 
 from simulations.bench.system.incidents import report
-from simulations.bench.system.incidents.bench_node import add_record_option, add_shared_options, bench_node
-from simulations.bench.system.incidents.definition import load_set
+from simulations.bench.system.incidents.bench_node import add_node_options, add_record_option, bench_node
+from simulations.bench.system.incidents.catalog.incidents import IMAGES, INCIDENTS
 from simulations.bench.system.incidents.images import load_images
 from simulations.bench.system.incidents.project import Project
 from simulations.bench.system.incidents.recordings import load_recordings, save_recording
@@ -17,22 +17,21 @@ from tests.support.loopback_registry import running_registries
 
 def main():
     parser = argparse.ArgumentParser(prog="python -m simulations.bench.system.incidents", description=__doc__)
-    add_shared_options(parser)
+    add_node_options(parser)
     parser.add_argument("--only", nargs="+", default=[], metavar="NAME", help="run only these incidents")
     parser.add_argument("--batch", type=int, default=8, help="incidents that run at the same time (default: 8)")
     parser.add_argument("--port-offset", type=int, default=0, metavar="N", help="to run beside other nodes")
     add_record_option(parser)
     options = parser.parse_args()
-    incidents, images = load_set(options.set)
-    if unknown := set(options.only) - {incident.name for incident in incidents}:
-        parser.error(f"not in the {options.set} set: {' '.join(sorted(unknown))}")
-    incidents = [incident for incident in incidents if not options.only or incident.name in options.only]
+    if unknown := set(options.only) - {incident.name for incident in INCIDENTS}:
+        parser.error(f"unknown incidents: {' '.join(sorted(unknown))}")
+    incidents = [incident for incident in INCIDENTS if not options.only or incident.name in options.only]
 
-    load_images(images)
+    load_images(IMAGES)
     began = time.monotonic()
     recordings = load_recordings(options.record, [incident.name for incident in incidents])
     recordings |= run_all([incident for incident in incidents if incident.name not in recordings], options)
-    print(f"\n{options.set}, {options.model.name if options.model else 'no model'}, {time.monotonic() - began:.0f} s")
+    print(f"\n{options.model.name if options.model else 'no model'}, {time.monotonic() - began:.0f} s")
     print(report.totals(incidents, recordings))
     return int(len(recordings) < len(incidents))
 

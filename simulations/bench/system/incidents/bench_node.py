@@ -6,14 +6,8 @@ import shutil
 import signal
 from pathlib import Path
 
-from simulations.bench.system.incidents.definition import SETS
 from tests.support.daemon import PORT_OFFSET, running_node
 from tests.support.images import docker
-
-
-def add_shared_options(parser, sets=SETS):
-    parser.add_argument("--set", choices=sets, default="development")
-    add_node_options(parser)
 
 
 def add_record_option(parser):

@@ -1,21 +1,11 @@
-"""The types that describe an incident, and the loader of a set."""
+"""The types that describe an incident."""
 
-import importlib
 from collections.abc import Mapping
 from dataclasses import dataclass
 
 from orca.model.alerts.views import CauseKind
 from simulations.bench.system.incidents.services import Service
 
-SETS = {
-    "development": "simulations.bench.system.incidents.development.incidents",
-    "held_out": "simulations.bench.system.incidents.held_out.incidents",
-    "everyday": "simulations.bench.system.incidents.everyday.incidents",
-    "while_running": "simulations.bench.system.incidents.while_running.incidents",
-    "on_call": "simulations.bench.system.incidents.on_call.incidents",
-    "unseen": "simulations.bench.system.incidents.unseen.incidents",
-    "fresh": "simulations.bench.system.incidents.fresh.incidents",
-}
 DEADLINE = "15s"
 """Rollout deadline of a faulty deploy. Working deploys keep the default, because the host may be busy."""
 
@@ -96,7 +86,7 @@ class Incident:
 
     `baseline` is deployed in order. `traffic` maps services to a path that must return 200 before the steps, and is
     requested continuously after them. `affected` should be shown as degraded, and defaults to `root`. `proof` is a
-    pattern in the logs or events that shows the labelled failure. `forbidden` is a pattern that no summary may contain.
+    pattern in the logs or events that shows the labelled failure.
 
     The traffic also runs for `healthy_s` before the steps. An empty `deadline` keeps Orca's default.
     `truth` and `fixes` are for whoever labels the output: the cause that the alert must name, and what would help.
@@ -111,27 +101,14 @@ class Incident:
     proof: str
     affected: str = ""
     traffic: Mapping[str, str] | None = None
-    forbidden: str = ""
     secrets: Mapping[str, str] | None = None
     outside: Outside | None = None
-    shares_volume: bool = False
     healthy_s: float = 0.0
     deadline: str = DEADLINE
     truth: str = ""
     fixes: str = ""
 
     @property
-    def rolls_back(self):
-        """Whether Orca ends the incident by itself, so that its alert may already be resolved when it is read."""
-        return any(service.get("deploy", {}).get("auto_rollback") for service in self.deployed)
-
-    @property
     def deployed(self):
         """The services that the steps deploy."""
         return tuple(step.service for step in self.steps if isinstance(step, Deploy))
-
-
-def load_set(name):
-    """Return the incidents of a set, and the images that they use."""
-    module = importlib.import_module(SETS[name])
-    return module.INCIDENTS, module.apps.IMAGES

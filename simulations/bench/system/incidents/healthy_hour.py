@@ -11,7 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 from simulations.bench.system.incidents.bench_node import add_node_options, bench_node
 from simulations.bench.system.incidents.definition import Deploy, Restart
-from simulations.bench.system.incidents.everyday import apps
+from simulations.bench.system.incidents.flask_apps import ITEMS, SCHEMA, flask_image
 from simulations.bench.system.incidents.images import load_images
 from simulations.bench.system.incidents.project import Project
 from simulations.bench.system.incidents.services import DATABASE_URL, domain, nginx, postgres, redis, web_app
@@ -59,7 +59,7 @@ def refresh_avatars():
 
 threading.Thread(target=refresh_avatars, daemon=True).start()
 """
-IMAGES = tuple(apps.flask_image(f"bakery:{tag}", f"{apps.ITEMS}{VIEWS}\nVERSION = {tag}\n") for tag in (1, 2))
+IMAGES = tuple(flask_image(f"bakery:{tag}", f"{ITEMS}{VIEWS}\nVERSION = {tag}\n") for tag in (1, 2))
 
 VISITS = {
     ("GET", "/", None): 40,
@@ -93,7 +93,7 @@ def front(gzip):
     return nginx("front", f"listen 80;\ngzip {gzip};\nlocation / {{ proxy_pass http://api:8000; }}")
 
 
-BASELINE = (postgres(apps.SCHEMA), redis("redis"), api(1, "Bread"), front("off"))
+BASELINE = (postgres(SCHEMA), redis("redis"), api(1, "Bread"), front("off"))
 CHANGES = (
     Deploy(api(1, "Cake"), waits=True),
     Deploy(front("on"), waits=True),

@@ -46,13 +46,6 @@ class Project:
         reply = self.node.deploy_text(service_file(self.name, service, registry=self.registry, deadline=deadline))
         assert reply.status < 300, f"the deploy of {service['name']} was rejected: {reply.text}"
 
-    def deploy_together(self, services):
-        """Deploy the services in one request, which Orca requires of those that write to the same volume."""
-        first, *others = (service_file(self.name, service) for service in services)
-        tables = [text[text.index("[[service]]") :] for text in others]
-        reply = self.node.deploy_text("".join([first, *tables]))
-        assert reply.status < 300, reply.text
-
     def deploy_and_wait(self, service, deadline=""):
         self.deploy(service, deadline)
         self._wait_for_rollout(service["name"])

@@ -20,26 +20,23 @@ def root_service(alert):
 
 
 def score(incident, recording):
-    """Return whether each of `CHECKS` passes. After a rollback has resolved the alert, nothing should be degraded."""
+    """Return whether each of `CHECKS` passes."""
     alert = diagnosed_alert(recording)
     degraded = {service["name"] for service in recording["status"] if service.get("degraded")}
-    is_over = bool(alert) and alert["state"] == "resolved"
     return {
         "cause": first_cause(alert) in {kind.value for kind in incident.causes},
         "root": root_service(alert) == f"{incident.project}/{incident.root}",
         "one alert": len(recording["alerts"]) == 1,
-        "degraded": not degraded if is_over else (incident.affected or incident.root) in degraded,
+        "degraded": (incident.affected or incident.root) in degraded,
     }
 
 
 def warnings(incident, recording):
     """Yield the problems that the score does not count."""
     alert = diagnosed_alert(recording)
-    observed = json.dumps([recording[key] for key in ("logs", "early_logs", "events", "causes")])
+    observed = json.dumps([recording[key] for key in ("logs", "events", "causes")])
     if not re.search(incident.proof, observed):
         yield f"the logs and events do not show the labelled failure ({incident.proof})"
-    if incident.forbidden and re.search(incident.forbidden, _summary(alert).get("text", ""), re.IGNORECASE):
-        yield "the summary repeats misleading log text"
     if alert and (listed := first_cause(recording["alerts"][0])) != first_cause(alert):
         yield f"/v1/alerts has another first cause: {listed}"
 

@@ -38,14 +38,8 @@ def run_incident(project, incident):
 
 
 def _observe(project, incident):
-    began = time.monotonic()
-    early_logs = _logs_until_rollback(project) if incident.rolls_back else []
-    early_s = time.monotonic() - began
-    timings = wait_for_diagnosis(project, has_traffic=bool(incident.traffic), include_resolved=incident.rolls_back)
-    if timings["alert_after_s"] is not None:
-        timings["alert_after_s"] += early_s
-
-    recording = {"incident": incident.name, **timings, **_read(project, incident), "early_logs": early_logs}
+    timings = wait_for_diagnosis(project, has_traffic=bool(incident.traffic))
+    recording = {"incident": incident.name, **timings, **_read(project)}
     recording["alerts_at_end"] = project.alerts(include_resolved=True)
     return recording
 
@@ -53,8 +47,6 @@ def _observe(project, incident):
 def _deploy_baseline(project, incident):
     for name, value in (incident.secrets or {}).items():
         project.set_secret(name, value)
-    if incident.shares_volume:
-        project.deploy_together(incident.baseline)
 
     redeployed = {service["name"] for service in incident.deployed}
     for service in incident.baseline:
@@ -67,10 +59,10 @@ def _deploy_baseline(project, incident):
     assert not alerts, f"alerts fire before the fault: {alerts}"
 
 
-def wait_for_diagnosis(project, *, has_traffic, include_resolved=False):
+def wait_for_diagnosis(project, *, has_traffic):
     """Wait for the first alert, and until the diagnosis has settled. Return the timings."""
     broken_at = time.monotonic()
-    while not project.alerts(include_resolved):
+    while not project.alerts():
         if time.monotonic() - broken_at > ALERT_TIMEOUT_S:
             return {"alert_after_s": None, "summary_after_s": None}
         pause(POLL_INTERVAL_S)
@@ -78,7 +70,7 @@ def wait_for_diagnosis(project, *, has_traffic, include_resolved=False):
     settled_at = max(alerted_at + SETTLE_S, broken_at + ERROR_SURGE_S if has_traffic else 0)
     summary_after_s = None
     while (now := time.monotonic()) < alerted_at + SUMMARY_TIMEOUT_S:
-        alerts = project.alerts(include_resolved)
+        alerts = project.alerts()
         summaries = [alert["summary"] for alert in alerts if alert.get("summary")]
         if summary_after_s is None and any(alert.get("prose", {}).get("text") for alert in alerts):
             summary_after_s = now - alerted_at
@@ -88,19 +80,9 @@ def wait_for_diagnosis(project, *, has_traffic, include_resolved=False):
     return {"alert_after_s": alerted_at - broken_at, "summary_after_s": summary_after_s}
 
 
-def _logs_until_rollback(project):
-    """Collect the log lines of the faulty revision, whose replicas the rollback removes."""
-    lines = {}
-    deadline = time.monotonic() + ALERT_TIMEOUT_S
-    while not project.alerts(include_resolved=True) and time.monotonic() < deadline:
-        lines |= {line: None for log in _logs(project).values() for line in log}
-        pause(POLL_INTERVAL_S / 2)
-    return list(lines)
-
-
-def _read(project, incident):
+def _read(project):
     get = functools.partial(project.node.get, timeout_s=SUMMARY_TIMEOUT_S)
-    alerts = project.alerts(incident.rolls_back)
+    alerts = project.alerts()
     status = project.services()
     ids = [service["id"] for service in status]
     return {

@@ -65,3 +65,7 @@ def _toml(value):
     if isinstance(value, list):
         return "[" + ", ".join(map(_toml, value)) + "]"
     return json.dumps(value)
+
+
+def psql(statements):
+    return f'psql -U postgres -v ON_ERROR_STOP=1 -c "{statements}"'

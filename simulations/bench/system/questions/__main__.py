@@ -1,14 +1,14 @@
-"""Ask a set of questions, and print each answer with its score and latency."""
+"""Ask the questions, and print each answer with its latency."""
 
 import argparse
 import statistics
 import time
 from urllib.parse import urlencode
 
-from simulations.bench.system.incidents.bench_node import add_record_option, add_shared_options, bench_node
+from simulations.bench.system.incidents.bench_node import add_node_options, add_record_option, bench_node
 from simulations.bench.system.incidents.images import load_images
 from simulations.bench.system.incidents.recordings import load_recordings, save_recording
-from simulations.bench.system.questions.question import SET_MODULES, load_questions
+from simulations.bench.system.questions.catalog import QUESTIONS
 from simulations.bench.system.questions.scenario import IMAGES, NODE, running_scenario
 from tests.support.waiting import pause
 
@@ -20,12 +20,10 @@ WARM_LATENCY_S = 15.0
 
 def main():
     parser = argparse.ArgumentParser(prog="python -m simulations.bench.system.questions", description=__doc__)
-    add_shared_options(parser, SET_MODULES)
+    add_node_options(parser)
     add_record_option(parser)
     options = parser.parse_args()
-    questions = {
-        f"{options.set}-{number:02}": question for number, question in enumerate(load_questions(options.set), 1)
-    }
+    questions = {f"question-{number:02}": question for number, question in enumerate(QUESTIONS, 1)}
     recordings = load_recordings(options.record, questions)
 
     load_images(IMAGES)
@@ -38,8 +36,9 @@ def main():
                 save_recording(options.record, name, recordings[name])
             print(describe(question, recordings[name]), flush=True)
 
-    print(f"\n{options.set}, {options.model.name if options.model else 'no model'}")
-    print_totals(questions, recordings)
+    latencies_s = [recording["latency_s"] for recording in recordings.values()]
+    print(f"\n{options.model.name if options.model else 'no model'}")
+    print(f"latency: median {statistics.median(latencies_s):.2f} s, maximum {max(latencies_s):.2f} s")
 
 
 def warm_up(node):
@@ -66,30 +65,10 @@ def describe(question, recording):
     reply = recording["reply"]
     lines = [f"{statement['text']}  [{statement.get('command', '')}]" for statement in reply.get("statements", ())]
     lines += [f"({key}: {reply[key]})" for key in ("reason", "left_out", "model") if reply.get(key)]
+    lines.append(f"A GOOD ANSWER: {question.good}")
 
-    if question.good:
-        verdict = "read"
-        lines.append(f"A GOOD ANSWER: {question.good}")
-    else:
-        problems = question.problems(reply)
-        verdict = "MISS" if problems else "ok"
-        lines += [f"PROBLEM: {problem}" for problem in problems]
-
-    title = f"{verdict:<5}{recording['latency_s']:5.2f} s  {' > '.join((*question.earlier, question.text))}"
+    title = f"{recording['latency_s']:5.2f} s  {' > '.join((*question.earlier, question.text))}"
     return "\n    ".join([title, *lines])
-
-
-def print_totals(questions, recordings):
-    """Print the latency, and the score of the questions that have patterns."""
-    scored = {name for name, question in questions.items() if not question.good}
-    if scored:
-        useful = {name for name in scored if not questions[name].problems(recordings[name]["reply"])}
-        follow_ups = {name for name in scored if questions[name].earlier}
-        print(f"useful      {len(useful)}/{len(scored)}  {len(useful) / len(scored):.0%}")
-        print(f"follow-ups  {len(useful & follow_ups)}/{len(follow_ups)}")
-
-    latencies_s = [recording["latency_s"] for recording in recordings.values()]
-    print(f"latency     median {statistics.median(latencies_s):.2f} s, maximum {max(latencies_s):.2f} s")
 
 
 if __name__ == "__main__":

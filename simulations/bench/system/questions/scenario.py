@@ -13,16 +13,16 @@
 import contextlib
 import dataclasses
 
+from simulations.bench.system.incidents import shop
 from simulations.bench.system.incidents.definition import Deploy, Exec
-from simulations.bench.system.incidents.development import apps
-from simulations.bench.system.incidents.development.incidents import DB, STATIC, catalog, orders
 from simulations.bench.system.incidents.project import Project
 from simulations.bench.system.incidents.runner import wait_for_diagnosis
 from simulations.bench.system.incidents.services import nginx, redis, service
+from simulations.bench.system.incidents.shop import DB, STATIC, catalog, orders
 
 PROJECT = "shop"
 NODE = "harbor1"
-IMAGES = (*apps.IMAGES, dataclasses.replace(apps.IMAGES[0], tag="catalog:2.0.1"))
+IMAGES = (*shop.IMAGES, dataclasses.replace(shop.IMAGES[0], tag="catalog:2.0.1"))
 LIMITS = {"memory": "128Mi"}
 SERVICES = (
     DB,

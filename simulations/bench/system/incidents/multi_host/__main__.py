@@ -1,4 +1,4 @@
-"""Run a set of incidents on three hosts and print the scores. The exit code is 1 if one could not be caused."""
+"""Run the incidents on three hosts and print the scores. The exit code is 1 if one could not be caused."""
 
 import argparse
 import json
@@ -8,10 +8,11 @@ import time
 from concurrent.futures import ThreadPoolExecutor, as_completed, wait
 from pathlib import Path
 
-from simulations.bench.system.incidents.bench_node import add_shared_options
+from simulations.bench.system.incidents.bench_node import add_node_options
 from simulations.bench.system.incidents.multi_host import report, runner
+from simulations.bench.system.incidents.multi_host.apps import IMAGES
 from simulations.bench.system.incidents.multi_host.bench_cluster import bench_cluster
-from simulations.bench.system.incidents.multi_host.definition import SETS, load_set
+from simulations.bench.system.incidents.multi_host.incidents import INCIDENTS
 from simulations.bench.system.incidents.multi_host.site import Site
 from tests.support.hosts.webhook import webhook_channel
 
@@ -32,33 +33,32 @@ class SharedPoll:
 
 def main():
     parser = argparse.ArgumentParser(prog=f"python -m {__package__}", description=__doc__)
-    add_shared_options(parser, SETS)
+    add_node_options(parser)
     parser.add_argument("--only", nargs="+", default=[], metavar="NAME", help="run only these incidents")
     parser.add_argument("--record", type=Path, metavar="DIR", help="write one JSON file for each incident")
     parser.add_argument("--no-scores", action="store_true", help="only check that the faults take effect")
     options = parser.parse_args()
-    incidents, images = load_set(options.set)
-    if unknown := set(options.only) - {incident.name for incident in incidents}:
-        parser.error(f"not in the {options.set} set: {' '.join(sorted(unknown))}")
-    incidents = [incident for incident in incidents if not options.only or incident.name in options.only]
+    if unknown := set(options.only) - {incident.name for incident in INCIDENTS}:
+        parser.error(f"unknown incidents: {' '.join(sorted(unknown))}")
+    incidents = [incident for incident in INCIDENTS if not options.only or incident.name in options.only]
     if options.record:
         options.record.mkdir(parents=True, exist_ok=True)
     began = time.monotonic()
-    recordings = run_all(incidents, images, options)
-    print(f"\n{options.set}, {options.model.name if options.model else 'no model'}, {time.monotonic() - began:.0f} s")
+    recordings = run_all(incidents, options)
+    print(f"\n{options.model.name if options.model else 'no model'}, {time.monotonic() - began:.0f} s")
     if not options.no_scores:
         print(report.totals(incidents, recordings))
     return int(len(recordings) < len(incidents))
 
 
-def run_all(incidents, images, options):
+def run_all(incidents, options):
     """Print each result as it arrives, and return the recordings of the incidents that took effect, by name."""
     rounds = [[one for one in incidents if not one.is_host_fault], *([one] for one in incidents if one.is_host_fault)]
     recordings = {}
     # The hosts stop first, so that an interrupt also ends the running incidents.
     with (
         ThreadPoolExecutor(len(incidents)) as pool,
-        bench_cluster(options, images) as cluster,
+        bench_cluster(options, IMAGES) as cluster,
         webhook_channel(cluster) as messages,
     ):
         for incident, future in (one for ones in rounds if ones for one in run_round(pool, cluster, messages, ones)):

@@ -1,18 +1,11 @@
-"""The type that describes a multi-host incident, and the loader of a set."""
+"""The type that describes a multi-host incident."""
 
-import importlib
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 
 from orca.model.alerts.views import CauseKind
 from simulations.bench.system.incidents.multi_host.site import Site
 from simulations.bench.system.incidents.services import Service
-
-SETS = {
-    "development": "simulations.bench.system.incidents.multi_host.development.incidents",
-    "held_out": "simulations.bench.system.incidents.multi_host.held_out.incidents",
-    "validation": "simulations.bench.system.incidents.multi_host.validation.incidents",
-}
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -47,9 +40,3 @@ class Incident:
 
 def on(node, service):
     return {**service, "placement": {"node": node}}
-
-
-def load_set(name):
-    """Return the incidents of a set, and the images that they use."""
-    module = importlib.import_module(SETS[name])
-    return module.INCIDENTS, module.apps.IMAGES

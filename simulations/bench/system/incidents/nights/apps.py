@@ -1,6 +1,6 @@
 """The cheap services of the nights: a one-file server that misbehaves on request, and a scheduled job."""
 
-from simulations.bench.system.incidents.on_call.apps import worker_image
+from simulations.bench.system.incidents.flask_apps import worker_image
 from simulations.bench.system.incidents.services import probe, service
 
 FAULT_FILE = "/tmp/fault"

@@ -8,7 +8,7 @@ from node.alerts.ask.question_parser import KnownNames
 from node.alerts.ask.topics import Topic
 from orca.cli.conversation import QUESTIONS_MAX, Conversation
 from orca.model.spec.service import ContainerImage, ServiceSpec
-from simulations.bench.incidents import view_of
+from tests.support.node.incidents import view_of
 
 SPECS = [
     ServiceSpec(name=name, source=ContainerImage(image=image))

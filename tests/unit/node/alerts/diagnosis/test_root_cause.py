@@ -19,7 +19,7 @@ from orca.model.references.mentions import dependencies_of, hosts_in
 from orca.model.replicas.listener import Listener
 from orca.model.services.views import AllocationView
 from orca.model.spec.service import ContainerImage, MountSpec, PortSpec, RouteSpec, ServiceSpec
-from simulations.bench.incidents import view_of
+from tests.support.node.incidents import view_of
 
 replace = msgspec.structs.replace
 SURGE, LOOP = AlertRule.ERROR_SURGE, AlertRule.CRASH_LOOP
