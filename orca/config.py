@@ -37,7 +37,7 @@ class TelemetrySection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown
     metrics_every_s: float = 15.0
 
     logs: bool = False
-    """Also export the output of this node's replicas, with their secrets redacted."""
+    """Also export the output of this node's replicas, with their projects' secrets redacted."""
 
     def __post_init__(self) -> None:
         if self.otlp and not self.otlp.startswith(("http://", "https://")):

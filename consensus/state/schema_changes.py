@@ -63,3 +63,5 @@ class SchemaChange:
     PATCHES: Final = 8  # standbys apply patches, and every leader counts them in an election
     UNDO_MARKS: Final = 8  # a restore records whether it undoes another
     TOKEN_SUBJECTS: Final = 8  # the audit log names an API token, and not only its ID
+
+    LOG_SECRETS: Final = 9  # every member finds secrets in the logs of a worker

@@ -93,7 +93,14 @@ class Agent:
         egress = self._egress = Egress(config, lambda: cluster.replica.state)
         proxy = self._proxy = make_proxy(config, context.data_path, clock, context.rng())
         runtimes = Runtimes(context, proxy, lambda: cluster.replica.state)
-        local = LocalAllocations(context.identity.node, clock, cluster.replica, context.observed, runtimes.by_kind)
+        local = LocalAllocations(
+            context.identity.node,
+            clock,
+            cluster.replica,
+            context.observed,
+            runtimes.by_kind,
+            cluster.secrets.in_logs.finder,
+        )
         backups = Backups(context, cluster, runtimes, local.exec, Trials(context, cluster, runtimes.bind_sources))
         network = self._network = self._build_network(runtimes)
         ingress = self._ingress = Ingress(context, cluster, proxy, network)

@@ -263,7 +263,7 @@ class LogsQuery(_Params, frozen=True):
     follow: Annotated[bool, Meta(description="Stream new lines")] = False
     tail: Annotated[int, Meta(ge=0, description="Number of lines from the end of each replica's log")] | None = None
     since_ms: Annotated[int, Meta(ge=0, description="Only lines since this Unix time in milliseconds")] | None = None
-    redacted: Annotated[bool, Meta(description="Redact the values of each replica's secrets")] = False
+    redacted: Annotated[bool, Meta(description="Redact the values of the project's secrets")] = False
     previous: Annotated[
         bool, Meta(description="Read the last lines of replaced replicas instead; `follow` has no effect")
     ] = False

@@ -171,6 +171,7 @@ class ClusterServices:
                 Purpose.STANDING: self._recovery.serve,
                 Purpose.TRUST: self.trust.service.serve,
                 Purpose.SECRETS: self.secrets.sharing.serve,
+                Purpose.LOG_SECRETS: self.secrets.in_logs.rpc.serve,
                 Purpose.DIAL_BACK: self.dial_back.serve,
                 Purpose.LINK_CHECK: self.links.serve,
                 Purpose.FACTS: self.membership.serve_facts,

@@ -18,6 +18,7 @@ class Purpose(enum.Enum):
     TUNNEL = "tunnel"
     TRUST = "trust"
     SECRETS = "secrets"
+    LOG_SECRETS = "log_secrets"
     DOCTOR = "doctor"
     FACTS = "facts"
     FAREWELL = "farewell"

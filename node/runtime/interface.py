@@ -161,12 +161,13 @@ class LogStream(enum.Enum):
 class LogLine(msgspec.Struct, frozen=True, kw_only=True):
     """One line of output without its line ending; invalid UTF-8 is replaced.
 
-    Lines longer than 16 KiB are split.
+    Lines longer than 16 KiB are split. A piece `is_cut` if the next line of its stream continues it.
     """
 
     at_ms: WallMs
     stream: LogStream
     text: str
+    is_cut: bool = False
 
 
 class InstanceStats(msgspec.Struct, frozen=True, kw_only=True):

@@ -10,23 +10,28 @@ from typing import ClassVar, Protocol
 
 @dataclass
 class Lines:
-    """Log lines as columns of equal length. `stderr` is 1 for the lines of that stream."""
+    """Log lines as columns of equal length. `stderr` is 1 for the lines of that stream.
+
+    `cuts` is 1 for each line that `LogLine.is_cut`. The archive does not store that column.
+    """
 
     times_ms: list[int] = field(default_factory=list)
     stderr: bytes = b""
     texts: list[str] = field(default_factory=list)
+    cuts: bytes = field(default=b"", compare=False)
 
     def __len__(self) -> int:
         return len(self.texts)
 
     def __getitem__(self, part: slice) -> Lines:
-        return Lines(self.times_ms[part], self.stderr[part], self.texts[part])
+        return Lines(self.times_ms[part], self.stderr[part], self.texts[part], self.cuts[part])
 
     def extend(self, more: Lines) -> None:
         """Append `more`."""
         self.times_ms += more.times_ms
         self.stderr += more.stderr
         self.texts += more.texts
+        self.cuts += more.cuts
 
 
 class LogFiles(Protocol):

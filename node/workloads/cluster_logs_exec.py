@@ -4,7 +4,7 @@ An unresponsive node is reported in the response, with the age of its last conta
 returned.
 """
 
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Sequence
 from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanager
 from dataclasses import dataclass
 from functools import partial
@@ -17,7 +17,6 @@ from consensus.state.queries.updates.status import is_shut
 from node.api.caller import Caller
 from node.api.peer_client import RESPONSE_TIMEOUT_S, PeerClients, describe_unreachable
 from node.api.query_param_types import LogsQuery, StatsQuery
-from node.core.secrets.redaction import Redact
 from node.core.state.freshness import StateReader
 from node.core.state.observed_state_watch import WatchedObservedTable
 from node.proxy.output_hold import ConfirmWrites, confirm_nothing
@@ -37,18 +36,16 @@ from orca.model.units import WallMs
 
 BUFFER: Final = 256
 RETRY_S: Final = 2.0
-_REDACTORS_MAX: Final = 1_000
 
 
 @dataclass(frozen=True)
 class ClusterReplicas:
-    """Reaches replicas on any node. `redactor` returns a function that removes a local replica's secrets from text."""
+    """Reaches replicas on any node."""
 
     local: LocalAllocations
     peers: PeerClients
     observed: WatchedObservedTable
     reader: StateReader
-    redactor: Callable[[AllocationId], Awaitable[Redact]]
     archive: LocalSearch
     confirm_writes: ConfirmWrites = confirm_nothing
 
@@ -97,9 +94,10 @@ class ClusterReplicas:
             selection = msgspec.structs.replace(selection, projects=(query.project,))
         since_ms = None if query.since_ms is None else WallMs(query.since_ms)
         others = self.by_other_node(self.local.placed(selection))
-        own = self.local.logs(selection, follow=query.follow, tail=query.tail, since_ms=since_ms)
-        if query.redacted:
-            own = self._redacted(own)
+        # Each node masks the logs of its own replicas, because only it knows all the values that they were given.
+        own = self.local.logs(
+            selection, follow=query.follow, tail=query.tail, since_ms=since_ms, is_redacted=query.redacted
+        )
         if not self.peers.can_forward(caller) or not (others or query.follow):
             async with own as records:
                 yield records
@@ -170,24 +168,6 @@ class ClusterReplicas:
             session = self.local.exec(replica.allocation, request)
             return confirmed_session(session, self.begin_writes(replica), has_tty=request.tty)
         return remote_exec(self.peers, replica.node, caller, replica.allocation, request)
-
-    @asynccontextmanager
-    async def _redacted(
-        self, own: AbstractAsyncContextManager[AsyncIterator[LogRecord]]
-    ) -> AsyncGenerator[AsyncIterator[LogRecord]]:
-        """Each node redacts its own replicas: only it knows their secrets, and a worker can decrypt no others."""
-
-        async def lines(records: AsyncIterator[LogRecord]) -> AsyncGenerator[LogRecord]:
-            known: dict[AllocationId, Redact] = {}
-            async for one in records:
-                if one.allocation not in known:
-                    if len(known) >= _REDACTORS_MAX:
-                        known.clear()
-                    known[one.allocation] = await self.redactor(one.allocation)
-                yield msgspec.structs.replace(one, text=known[one.allocation](one.text))
-
-        async with own as records, aclosing(lines(records)) as redacted:
-            yield redacted
 
 
 def _selection(caller: Caller, query: LogsQuery | StatsQuery) -> ReplicaSelector:

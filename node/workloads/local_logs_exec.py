@@ -3,7 +3,7 @@
 import math
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
-from typing import Final
+from typing import Final, NamedTuple, cast
 
 import msgspec
 import trio
@@ -15,6 +15,7 @@ from node.runtime.docker.runtime import DockerRuntime
 from node.runtime.interface import ExecRequest, ExecSession, InstanceStats, LogLine, Runtime
 from node.workloads.attached_runs import AttachedRuns
 from node.workloads.log_merge import merge_logs, send_line
+from node.workloads.masked_logs import OpenFinder, read_masked
 from node.workloads.replica_selector import PlacedReplica, ReplicaSelector
 from orca.errors import NotAvailableError, NotFoundError, OrcaError
 from orca.model.ids import AllocationId, NodeId
@@ -29,6 +30,13 @@ LOG_BUFFER: Final = 256
 STATS_DEADLINE_S: Final = 5.0
 
 
+class _LogOptions(NamedTuple):
+    follow: bool
+    tail: int | None
+    since_ms: WallMs | None
+    is_redacted: bool
+
+
 class LocalAllocations:
     """Finds allocations in the cluster state, and accesses local ones through the runtimes."""
 
@@ -39,7 +47,9 @@ class LocalAllocations:
         replica: ReplicaDriver,
         beliefs: WatchedObservedTable,
         runtimes: Mapping[RuntimeKind, Runtime],
+        open_finder: OpenFinder,
     ) -> None:
+        self._open_finder = open_finder
         self._node = node
         self._clock = clock
         self._replica = replica
@@ -93,23 +103,30 @@ class LocalAllocations:
 
     @asynccontextmanager
     async def logs(
-        self, selection: ReplicaSelector, *, follow: bool, tail: int | None, since_ms: WallMs | None
+        self,
+        selection: ReplicaSelector,
+        *,
+        follow: bool,
+        tail: int | None,
+        since_ms: WallMs | None,
+        is_redacted: bool = False,
     ) -> AsyncIterator[AsyncIterator[LogRecord]]:
         """Stream the logs of the selected local allocations, merged by time.
 
         With `follow`, lines arrive as they are written and new allocations are included. Raises NotFoundError.
         """
         replicas = self._own(selection)
+        options = _LogOptions(follow, tail, since_ms, is_redacted)
         async with trio.open_nursery() as nursery:
             if follow:
                 send, receive = trio.open_memory_channel[LogRecord](LOG_BUFFER)
-                nursery.start_soon(self._follow_all, selection, tail, since_ms, send)
+                nursery.start_soon(self._follow_all, selection, options, send)
                 yield receive
             else:
                 readers = []
                 for replica in replicas:
                     send, receive = trio.open_memory_channel[LogRecord](LOG_BUFFER)
-                    nursery.start_soon(self._read_logs, replica, False, tail, since_ms, send)
+                    nursery.start_soon(self._read_logs, replica, options, send)
                     readers.append(receive)
                 yield merge_logs(readers)
             nursery.cancel_scope.cancel()
@@ -122,11 +139,7 @@ class LocalAllocations:
         return runtime
 
     async def _follow_all(
-        self,
-        selection: ReplicaSelector,
-        tail: int | None,
-        since_ms: WallMs | None,
-        send: trio.MemorySendChannel[LogRecord],
+        self, selection: ReplicaSelector, options: _LogOptions, send: trio.MemorySendChannel[LogRecord]
     ) -> None:
         """Follow all current and future allocations until the selection no longer exists."""
         seen: dict[AllocationId, None] = {}
@@ -140,37 +153,48 @@ class LocalAllocations:
                 for replica in replicas:
                     if replica.id not in seen and self._has_started(replica.id):
                         seen[replica.id] = None
-                        nursery.start_soon(self._read_logs, replica, True, tail, since_ms, send.clone())
+                        nursery.start_soon(self._read_logs, replica, options, send.clone())
                 await self._observed.wait_change(count)
 
     async def _read_logs(
-        self,
-        replica: Allocation,
-        follow: bool,
-        tail: int | None,
-        since_ms: WallMs | None,
-        send: trio.MemorySendChannel[LogRecord],
+        self, replica: Allocation, options: _LogOptions, send: trio.MemorySendChannel[LogRecord]
     ) -> None:
         async with send:
             try:
-                if is_attached(self._replica.state.spec_of(replica)):
-                    return  # its output goes only to its client
-                runtime = self._runtime_of(replica)
-                async with runtime.logs(replica.id, follow=follow, tail=tail, since_ms=since_ms) as lines:
-                    async for line in lines:
-                        await send_line(send, _record(replica, line))
-            except (OrcaError, trio.BrokenResourceError) as error:
-                if isinstance(error, OrcaError) and not isinstance(error, NotFoundError):
-                    problem = LogRecord(
-                        service=replica.service,
-                        allocation=replica.id,
-                        slot=replica.slot,
-                        at_ms=self._clock.wall(),
-                        stream="orca",
-                        text=f"cannot read the logs: {error.message}",
-                    )
-                    with trio.move_on_after(1):
-                        await send.send(problem)
+                await self._send_logs(replica, options, send)
+            except* NotFoundError, trio.BrokenResourceError:
+                pass
+            except* OrcaError as errors:
+                problem = LogRecord(
+                    service=replica.service,
+                    allocation=replica.id,
+                    slot=replica.slot,
+                    at_ms=self._clock.wall(),
+                    stream="orca",
+                    text=f"cannot read the logs: {cast('OrcaError', errors.exceptions[0]).message}",
+                )
+                with trio.move_on_after(1):
+                    await send.send(problem)
+
+    async def _send_logs(
+        self, replica: Allocation, options: _LogOptions, send: trio.MemorySendChannel[LogRecord]
+    ) -> None:
+        spec = self._replica.state.spec_of(replica)
+        if is_attached(spec):
+            return  # its output goes only to its client
+        runtime = self._runtime_of(replica)
+        follow, tail, since_ms, is_redacted = options
+
+        async def deliver(line: LogLine) -> None:
+            await send_line(send, _record(replica, line))
+
+        if is_redacted:
+            find_masks = await self._open_finder(spec.project, replica.id)
+            await read_masked(runtime, replica.id, find_masks, deliver, follow=follow, tail=tail, since_ms=since_ms)
+            return
+        async with runtime.logs(replica.id, follow=follow, tail=tail, since_ms=since_ms) as lines:
+            async for line in lines:
+                await deliver(line)
 
     def exec(self, allocation: AllocationId, request: ExecRequest) -> AbstractAsyncContextManager[ExecSession]:
         """Run a command in an allocation, or attach to its own. Raises NotFoundError, InvalidRequestError (Wasm)."""

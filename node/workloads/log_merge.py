@@ -12,7 +12,7 @@ import trio
 from orca.model.monitoring.views import LogRecord
 
 
-async def send_line(channel: trio.MemorySendChannel[LogRecord], record: LogRecord) -> None:
+async def send_line[Line](channel: trio.MemorySendChannel[Line], record: Line) -> None:
     """Do the same as `channel.send`."""
     try:
         channel.send_nowait(record)

@@ -92,7 +92,7 @@ def _log_recorder(context: NodeContext, cluster: ClusterServices, runtimes: Runt
         clock=context.clock,
         runtimes=runtimes.by_kind,
         state=lambda: cluster.replica.state,
-        redactor=cluster.secrets.values.redactor,
+        open_finder=cluster.secrets.in_logs.finder,
         wasm_logs=runtimes.wasm.logs_dir,
         is_new_node=context.events.last_sequence == 0,
         export=context.log_export if context.config.telemetry.logs else None,
@@ -131,9 +131,7 @@ class Workloads:
             context, cluster, runtimes.by_kind, builder, traffic, self._logs, runtimes.docker, attached=local.attached
         )
         cluster.local_node.expect_runtimes(runtimes.by_kind)
-        self.replicas = ClusterReplicas(
-            local, cluster.peers, observed, cluster.reader, secrets.values.redactor, archive, self._confirm_writes
-        )
+        self.replicas = ClusterReplicas(local, cluster.peers, observed, cluster.reader, archive, self._confirm_writes)
         self.gpus = GpuWatch(
             context.identity.name,
             find_nvml,

@@ -1,9 +1,9 @@
 """Store secrets encrypted, and decrypt them for the replicas that use them.
 
-**Plaintext** exists only in the request that sets a value, in the process of a node whose replica uses it, and in that
-replica's environment (which Docker stores and shows to anyone with engine access) or private in-memory file. The Raft
-log, snapshots and API responses hold ciphertext or nothing. `orca logs` shows a replica's output unmodified to a
-deployer; viewers' logs, alerts and probe results redact the values (`SecretValues.redactor`).
+**Plaintext** exists only in the request that sets a value, in the process of a member or of a worker whose replica uses
+it, and in that replica's environment (which Docker stores and shows to anyone with engine access) or private in-memory
+file. The Raft log, snapshots and API responses hold ciphertext or nothing. Logs are masked (`log_secrets`) unless a
+deployer asks for them unmodified, and so are alerts and probe results (`SecretValues.redactor`).
 
 **Encryption** is AES-256-GCM with the cluster's data key, bound to the secret's ID so that ciphertexts cannot be
 swapped (`Vault`). The data key is wrapped for each member. A worker has no key: it requests values from a member over

@@ -16,7 +16,7 @@ from node.cluster.secrets.spec_credentials import SpecCredentials
 from node.core.secrets.credential_masking import KnownValues
 from node.core.secrets.redaction import Redact, without_secrets
 from orca.errors import NotAvailableError, OrcaError
-from orca.model.ids import AllocationId, SecretId, ServiceId, display_name, split_service_id
+from orca.model.ids import AllocationId, ProjectName, SecretId, ServiceId, display_name, split_service_id
 from orca.model.secrets.references import find_secret, missing_secret, referenced_secrets, secrets_of, split_secret_id
 from orca.model.spec.service import ServiceSpec
 
@@ -99,36 +99,37 @@ class SecretValues:
         return spec if self._credentials is None else await self._credentials.reveal(spec)
 
     async def redactor(self, allocation: AllocationId) -> Redact:
-        """Return a function that removes the allocation's secrets, and the credentials of its project, from text."""
+        """Return a function that removes the allocation's secrets, and the credentials of its project, from text.
+
+        It is for the results of probes. A log may have the secrets of other services too; see `log_secrets`.
+        """
         replica = self._state().allocations.get(allocation)
         service = self._services.get(allocation) if replica is None else replica.service
-        redact_secrets = await self._secret_redactor(allocation)
+        given = await self.given_to(allocation)
         try:
-            credentials = self._credentials_of(service)
+            credentials = KnownValues() if service is None else self.credentials_of(split_service_id(service)[0])
         except NotAvailableError:
             return lambda _text: WITHHELD
-        return lambda text: credentials.mask_text(redact_secrets(text))
+        return lambda text: WITHHELD if given is None else credentials.mask_text(without_secrets(text, given))
 
-    def _credentials_of(self, service: ServiceId | None) -> KnownValues:
-        if service is None or self._credentials is None:
-            return KnownValues()
-        return self._credentials.known(split_service_id(service)[0])
+    def credentials_of(self, project: ProjectName) -> KnownValues:
+        """Return the credentials in the specs of `project`. Raises NotAvailableError."""
+        return KnownValues() if self._credentials is None else self._credentials.known(project)
 
-    async def _secret_redactor(self, allocation: AllocationId) -> Redact:
-        """Return a function that redacts every value given to the allocation, including outdated ones.
+    async def given_to(self, allocation: AllocationId) -> tuple[str, ...] | None:
+        """Return every value that the allocation was given, including outdated ones; None if those are unknown.
 
-        For an allocation that predates this process, the pinned values are used; without them, all text is withheld.
+        For an allocation that predates this process, they are the pinned values.
         """
         state = self._state()
         replica = state.allocations.get(allocation)
         if replica is not None and allocation not in self._given:
             spec = state.spec_of(replica)
             if not secrets_of(spec):
-                return lambda text: text
+                return ()
             with trio.move_on_after(_RECALL_S), contextlib.suppress(OrcaError):
                 await self.of(allocation, spec)
-        values = tuple(self._given.get(allocation, ()))
-        return lambda text: without_secrets(text, values) if values else WITHHELD
+        return tuple(self._given.get(allocation, ())) or None
 
     def forget(self, allocation: AllocationId) -> None:
         """Forget the values of a removed allocation."""

@@ -8,6 +8,7 @@ from node.cluster.pki.rotation_policy import is_wrapper
 from node.cluster.secrets.api_operations import SecretControl
 from node.cluster.secrets.credential_keys import CredentialKeys
 from node.cluster.secrets.key_rotation import ExposedKeyRotator, KeyRotation
+from node.cluster.secrets.log_secrets import LogSecrets
 from node.cluster.secrets.own_secret_migration import OwnSecretMigration
 from node.cluster.secrets.peer_rpc import SecretSharing
 from node.cluster.secrets.project_variables import VariableStore
@@ -60,6 +61,7 @@ class Secrets:
             lambda: replica.state, mesh, members=members, values=lambda: self.values, create_if_due=keys.create_if_due
         )
         self.values: SecretValues = SecretValues(lambda: replica.state, data_keys, self.sharing, self.credentials)
+        self.in_logs = LogSecrets(lambda: replica.state, data_keys, self.values, mesh, members)
         rotation = KeyRotation(replica, data_keys, clock, ids)
         self.control = SecretControl(replica, data_keys, clock, rotation, sealers=sealers)
         self.variables = VariableStore(proposer, data_keys)

@@ -7,11 +7,12 @@ requests, and those of earlier releases, have plain text. Both forms are masked 
 import json
 import re
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
-from functools import lru_cache
+from functools import cached_property, lru_cache, partial
 from typing import Final
 from urllib.parse import quote, unquote
 
-from node.core.secrets.escaped_text import find_through_escapes, merged_spans, unescaped_runs
+from node.core.secrets.escaped_text import find_through_escapes, merged_spans
+from node.core.secrets.value_index import ValueIndex
 from orca.errors import InvalidSpecError, Problem
 from orca.model.ids import display_name
 from orca.model.images.pins import image_of
@@ -59,28 +60,33 @@ class KnownValues:
         self.values: Final = frozenset(
             value for value in spellings if len(value) >= _SEARCHED_LENGTH_MIN and _REFERENCE_FILLER not in value
         )
-        self._runs = unescaped_runs(self.values)
+        self._originals = values
 
-    def spans(self, text: str) -> Iterator[Span]:
-        """Find the values in `text`."""
-        for value in filter(text.__contains__, self.values):
-            pattern = re.escape(value)
-            if len(value) < _UNAMBIGUOUS_LENGTH_MIN:
-                pattern = rf"(?:(?<![^\W_])|(?<=-[A-Za-z])){pattern}(?![^\W_])"
-            yield from (found.span() for found in re.finditer(pattern, text))
+    @cached_property
+    def _index(self) -> ValueIndex:
+        return ValueIndex(self.values.intersection(_spellings(value)) for value in self._originals)
+
+    def may_find(self, text: str) -> bool:
+        """Return False if `text` has none of the values. That is quick for a long text."""
+        return bool(self._index.candidates(text))
+
+    def text_spans(self, text: str) -> list[Span]:
+        """Return where a message or a log line has one of the values, also where it is escaped."""
+        candidates = self._index.candidates(text)
+        if not candidates:
+            return []
+        return merged_spans(find_through_escapes(_blank(_HIDDEN, _HIDDEN_FILLER, text), partial(_find, candidates)))
 
     def mask_text(self, text: str) -> str:
         """Mask the values, and any ciphertext, in a message or a log line."""
         text = CIPHERTEXT.sub(MASK, text)
-        if not any(map(text.__contains__, self._runs)):
-            return text
-        spans = find_through_escapes(_blank(_HIDDEN, _HIDDEN_FILLER, text), self.spans)
-        return _substitute(text, merged_spans(spans), lambda _: MASK)
+        spans = self.text_spans(text)
+        return _substitute(text, spans, lambda _: MASK) if spans else text
 
     def replace_in(self, field: TextField, replacement: Callable[[str], str]) -> tuple[str, ...]:
         """Return the texts of `field` with a replacement for each credential that is still in plain text."""
         joined, recognized = _scan(field.name, field.texts)
-        merged = merged_spans((*recognized, *self.spans(joined)))
+        merged = merged_spans((*recognized, *_find(self.values, joined)))
         pending = [found.span() for start, end in merged for found in _VISIBLE.finditer(joined, start, end)][::-1]
         texts, offset = [], 0
         for text in field.texts:
@@ -139,6 +145,14 @@ def check_unmasked(specs: Collection[ServiceSpec]) -> None:
             problems=problems,
             hint="fill in the values, or run `orca export` as an admin or deployer",
         )
+
+
+def _find(values: Iterable[str], text: str) -> Iterator[Span]:
+    for value in filter(text.__contains__, values):
+        pattern = re.escape(value)
+        if len(value) < _UNAMBIGUOUS_LENGTH_MIN:
+            pattern = rf"(?:(?<![^\W_])|(?<=-[A-Za-z])){pattern}(?![^\W_])"
+        yield from (found.span() for found in re.finditer(pattern, text))
 
 
 def _fits(text: str, pattern: str) -> bool:

@@ -38,11 +38,6 @@ def find_through_escapes(text: str, find: Find, layers: int = LAYERS_MAX) -> Ite
         yield from ((sources[start][0], sources[end - 1][1]) for start, end in spans)
 
 
-def unescaped_runs(values: Iterable[str]) -> frozenset[str]:
-    """Return the longest run of letters and digits of each value. A text without any of them needs no search."""
-    return frozenset(max(re.findall("[A-Za-z0-9]*", value), key=len) for value in values)
-
-
 def merged_spans(spans: Iterable[Span]) -> list[Span]:
     """Return `spans` in order, with those that overlap or touch joined."""
     merged: list[Span] = []

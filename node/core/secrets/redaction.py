@@ -6,7 +6,8 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import lru_cache
 from typing import Final
 
-from node.core.secrets.escaped_text import decoded_forms, find_through_escapes, merged_spans, unescaped_runs
+from node.core.secrets.escaped_text import decoded_forms, find_through_escapes, merged_spans
+from node.core.secrets.value_index import ValueIndex
 from orca.model.secrets.credential_rules import Span
 
 QUOTE_CHARACTERS_MAX: Final = 240
@@ -15,7 +16,7 @@ READ_CHARACTERS_MAX: Final = 4_000
 REDACTED: Final = "[redacted]"
 SECRET_CHARACTERS_MIN: Final = 4
 """Shorter values are not redacted, because they would match inside ordinary words."""
-_CUT: Final = "…"
+CUT: Final = "…"
 type Redact = Callable[[str], str]
 """Removes the values of a replica's secrets from its output."""
 
@@ -47,37 +48,61 @@ def quotable(text: str) -> str:
     for pattern, put in _PATTERNS:
         plain = pattern.sub(put, plain)
     if len(plain) > QUOTE_CHARACTERS_MAX or len(text) > READ_CHARACTERS_MAX:
-        plain = plain[: QUOTE_CHARACTERS_MAX - 1] + _CUT
+        plain = plain[: QUOTE_CHARACTERS_MAX - 1] + CUT
     return plain
+
+
+class SecretSearch:
+    """Finds `secrets` and each of their words, also where they are escaped."""
+
+    def __init__(self, secrets: Iterable[str]) -> None:
+        parts = {part for secret in secrets for part in (secret.strip(), *secret.split())}
+        forms_of_parts = [_forms_of(part) for part in parts]
+        self._parts = frozenset[str]().union(*forms_of_parts)
+        self._index = ValueIndex(forms_of_parts)
+
+    def may_find(self, text: str) -> bool:
+        """Return False if `text` has no whole secret or word. That is quick for a long text."""
+        return bool(self._index.candidates(text))
+
+    def spans(self, text: str, *, finds_truncated: bool = False) -> list[Span]:
+        """Return where `text` has a secret. With `finds_truncated`, that includes the start of one before a `CUT`."""
+        is_truncated = finds_truncated and text.endswith(CUT)
+        candidates = self._index.candidates(text)
+        if not candidates and not is_truncated:
+            return []
+
+        def find(searched: str) -> Iterator[Span]:
+            for part in filter(searched.__contains__, candidates):
+                yield from (found.span() for found in re.finditer(re.escape(part), searched))
+            if is_truncated:
+                yield from _cut_parts(searched.removesuffix(CUT), self._parts)
+
+        return merged_spans(find_through_escapes(text, find))
 
 
 def without_secrets(text: str, secrets: Sequence[str]) -> str:
     """Redact `secrets` from `text`, including one that is escaped, or cut off by truncation."""
-    parts, runs = _parts_of(tuple(secrets))
-    if not (text.endswith(_CUT) or any(map(text.__contains__, runs))):
-        return text
-
-    def find(searched: str) -> Iterator[Span]:
-        for part in filter(searched.__contains__, parts):
-            yield from (found.span() for found in re.finditer(re.escape(part), searched))
-        if searched.endswith(_CUT):
-            yield from _cut_parts(searched.removesuffix(_CUT), parts)
-
     pieces: list[str] = []
     position = 0
-    for start, end in merged_spans(find_through_escapes(text, find)):
+    for start, end in _search_for(tuple(secrets)).spans(text, finds_truncated=True):
         pieces += (text[position:start], REDACTED)
         position = end
     return "".join((*pieces, text[position:]))
 
 
 @lru_cache
-def _parts_of(secrets: tuple[str, ...]) -> tuple[frozenset[str], frozenset[str]]:
-    """Return the texts to search for, which are each secret and its words, and their `unescaped_runs`."""
-    forms = {form for secret in secrets for form in decoded_forms(secret)}
-    parts = {part for form in forms for part in (form.strip(), *form.split())}
-    searched = frozenset(part for part in parts if len(part) >= SECRET_CHARACTERS_MIN)
-    return searched, unescaped_runs(searched)
+def _search_for(secrets: tuple[str, ...]) -> SecretSearch:
+    return SecretSearch(secrets)
+
+
+def _forms_of(part: str) -> set[str]:
+    """Return the texts to search for. Decoding a word may split it into several."""
+    decoded = list(decoded_forms(part))
+    forms = {form.strip() for form in decoded}
+    if len(part.split()) == 1:
+        forms.update(word for form in decoded for word in form.split())
+    return {form for form in forms if len(form) >= SECRET_CHARACTERS_MIN}
 
 
 def _cut_parts(text: str, parts: Iterable[str]) -> Iterator[Span]:

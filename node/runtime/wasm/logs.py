@@ -34,6 +34,11 @@ class _Entry(msgspec.Struct):
     stream: LogStream
     text: str
 
+    @property
+    def is_cut(self) -> bool:
+        """Whether it has the length at which `_cut` ends a piece."""
+        return len(self.text) >= LINE_BYTES_MAX // 4 and len(self.text.encode()) > LINE_BYTES_MAX - 4
+
 
 _encoder: Final = msgspec.json.Encoder()
 _decoder: Final = msgspec.json.Decoder(_Entry)
@@ -231,6 +236,7 @@ class WasmLogFiles:
             [one.ts for one in found],
             bytes([one.stream is LogStream.STDERR for one in found]),
             [one.text for one in found],
+            bytes([entry.is_cut for entry in found]),
         )
 
 
@@ -270,5 +276,5 @@ def _parse(content: bytes) -> list[LogLine]:
             entry = _decoder.decode(raw)
         except UNREADABLE:  # truncated by a full disk or a power loss
             continue
-        found.append(LogLine(at_ms=WallMs(entry.ts), stream=entry.stream, text=entry.text))
+        found.append(LogLine(at_ms=WallMs(entry.ts), stream=entry.stream, text=entry.text, is_cut=entry.is_cut))
     return found

@@ -20,7 +20,7 @@ from node.feature import NodeContext
 from node.mesh.message_decoder import reader
 from node.mesh.rpc import Rpc
 from node.mesh.stream_purpose import Purpose
-from node.runtime.interface import Runtime
+from node.runtime.interface import LogLine, Runtime
 from node.workloads.health.probe_runner import exec_through
 from node.workloads.inspection.messages import (
     CompareFiles,
@@ -37,6 +37,7 @@ from node.workloads.inspection.pages import fetch_page
 from node.workloads.inspection.rehearsed_files import RehearsedFiles
 from node.workloads.inspection.servers import describe_server
 from node.workloads.inspection.sqlite_files import describe_sqlite_files
+from node.workloads.masked_logs import read_masked
 from node.workloads.runtime_factory import Runtimes
 from orca.errors import ConflictError, ForbiddenError, NotAvailableError, NotFoundError, OrcaError
 from orca.model.access.roles_and_ca_states import NodeRole
@@ -59,6 +60,7 @@ class Inspector:
         self._context = context
         self._replica = cluster.replica
         self._redactor = cluster.secrets.values.redactor
+        self._open_finder = cluster.secrets.in_logs.finder
         self._runtimes = runtimes
         self._pool = pool
         self._scratch = trio.Lock()
@@ -150,9 +152,14 @@ class Inspector:
 
     async def _read_log(self, request: ReadLog) -> tuple[str, ...]:
         _, runtime = self._find(request.project, request.allocation)
-        redact = await self._redactor(request.allocation)
-        async with runtime.logs(request.allocation, tail=request.lines) as lines:
-            return tuple([redact(line.text)[:_LINE_MAX] async for line in lines])
+        texts = []
+
+        async def keep(line: LogLine) -> None:
+            texts.append(line.text[:_LINE_MAX])
+
+        find_masks = await self._open_finder(request.project, request.allocation)
+        await read_masked(runtime, request.allocation, find_masks, keep, tail=request.lines)
+        return tuple(texts)
 
     async def _fetch_images(self, update: UpdateRecord) -> None:
         docker = self._runtimes.docker

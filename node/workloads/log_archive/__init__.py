@@ -20,4 +20,5 @@ Nothing is replicated. `cluster_search` asks every node, because the cluster sta
 each node runs `search` in short slices on one worker thread.
 
 The node forgets a replica's secrets when it removes the replica, so a block also has the redacted form of its lines.
+A search masks its results again, for the secrets that were set after a line was stored.
 """

@@ -78,7 +78,8 @@ class ApiTail:
                 raise
             return Lines()
         stderr = bytes(one.stream is LogStream.STDERR for one in found)
-        return Lines([one.at_ms for one in found], stderr, [one.text.removesuffix("\r") for one in found])
+        texts = [line.text.removesuffix("\r") for line in found]
+        return Lines([line.at_ms for line in found], stderr, texts, bytes(line.is_cut for line in found))
 
 
 def _keeps_no_log(error: OrcaError) -> bool:

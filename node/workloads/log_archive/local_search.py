@@ -1,6 +1,7 @@
 """Run searches of this node's archive without delaying the event loop."""
 
 import time
+from collections import defaultdict
 from collections.abc import AsyncGenerator, Iterator
 from typing import Final
 
@@ -8,6 +9,7 @@ import msgspec
 import trio
 
 from node.api.query_param_types import LogsQuery
+from node.core.secrets.joined_lines import LONG_PIECE_CHARACTERS, JoinedLines
 from node.core.services.lookup import require_service
 from node.workloads.log_archive import missing_periods
 from node.workloads.log_archive.line_pattern import LinePattern
@@ -15,8 +17,9 @@ from node.workloads.log_archive.recorder import LogRecorder
 from node.workloads.log_archive.search import Search, Step
 from node.workloads.log_archive.segments import Origin
 from node.workloads.log_archive.selection import LogSelection
+from orca.errors import NotAvailableError
 from orca.messages.times import format_time
-from orca.model.ids import AllocationId, NodeId, ServiceId
+from orca.model.ids import AllocationId, NodeId, ProjectName, ServiceId, split_service_id
 from orca.model.monitoring.views import LogRecord
 from orca.model.replicas.allocation import DesiredStatus
 from orca.model.units import WallMs
@@ -80,6 +83,11 @@ class LocalSearch:
         steps, is_done = search.steps(logs), False
         while not is_done:
             found, is_done = await trio.to_thread.run_sync(_advance, steps, limiter=self.thread)
+            try:
+                found = await self._mask_again(found, pattern) if query.redacted else found
+            except NotAvailableError as error:
+                yield [notice(query, recorder.clock.wall(), f"logs may be incomplete: {self._name} {error.message}")]
+                return
             yield found
         now_ms = recorder.clock.wall()
         texts = [
@@ -89,6 +97,38 @@ class LocalSearch:
         if query.is_search:
             texts += missing_periods.describe_limits(self._name, search, selection.may_have_owner, now_ms)
         yield [notice(query, now_ms, text) for text in texts]
+
+    async def _mask_again(self, records: list[LogRecord], pattern: LinePattern | None) -> list[LogRecord]:
+        """Mask the secrets that were not known when `records` were stored. Raises NotAvailableError."""
+        by_project = defaultdict[ProjectName, list[int]](list)
+        for index, record in enumerate(records):
+            by_project[split_service_id(record.service)[0]].append(index)
+
+        masked: dict[int, str] = {}
+        for project, indexes in by_project.items():
+            texts = [records[index].text for index in indexes]
+            streams = [(records[index].allocation, records[index].stream) for index in indexes]
+            # The archive does not say which lines were cut, and joining two whole ones does no harm.
+            joined = JoinedLines(texts, streams, [len(text) >= LONG_PIECE_CHARACTERS for text in texts], {})
+            find_masks = await self._recorder.open_finder(project, None)
+            masks = await find_masks(joined.text)
+            masked |= {indexes[place]: text for place, text in joined.masked(masks or ()).items()}
+        if not masked:
+            return records
+        return await trio.to_thread.run_sync(_with_masked_texts, records, masked, pattern, limiter=self.thread)
+
+
+def _with_masked_texts(
+    records: list[LogRecord], masked: dict[int, str], pattern: LinePattern | None
+) -> list[LogRecord]:
+    """Replace the texts, and drop the lines that have matched only by their secret, which would confirm a guess."""
+    kept = []
+    for index, record in enumerate(records):
+        if index not in masked:
+            kept.append(record)
+        elif pattern is None or pattern.matches(masked[index]):
+            kept.append(msgspec.structs.replace(record, text=masked[index]))
+    return kept
 
 
 def _advance(steps: Iterator[Step]) -> tuple[list[LogRecord], bool]:

@@ -3,7 +3,7 @@
 import contextlib
 import math
 from collections import Counter
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
@@ -17,8 +17,7 @@ from msgspec.structs import replace
 from consensus.state.cluster import ClusterState
 from node.core.clock.node_clock import host_clock, host_lead_ms, is_in_doubt
 from node.core.monitoring.log_export_queue import ExportBatch, LogExportQueue
-from node.core.secrets.credential_masking import masked
-from node.core.secrets.redaction import Redact
+from node.core.secrets.joined_lines import LONG_PIECE_CHARACTERS, FindMasks
 from node.core.tasks.callback_hooks import Hook
 from node.core.tasks.wakeup import Wakeup
 from node.runtime.docker.runtime import DockerRuntime
@@ -32,9 +31,10 @@ from node.workloads.log_archive.file_tail import FileTail
 from node.workloads.log_archive.flood_limit import FloodLimit
 from node.workloads.log_archive.segments import Origin
 from node.workloads.log_archive.store import SWEEP_MS, LogStore
+from node.workloads.masked_logs import LogMasker, OpenFinder
 from orca.errors import InstanceNotFoundError, OrcaError
-from orca.model.ids import AllocationId
-from orca.model.replicas.allocation import Allocation
+from orca.model.ids import AllocationId, split_service_id
+from orca.model.replicas.allocation import Allocation, DesiredStatus
 from orca.model.secrets.references import secrets_of
 from orca.model.spec.service import RuntimeKind
 from orca.timing.clock_rng_ids import Clock
@@ -65,7 +65,8 @@ class _Instance:
     origin: Origin | None = None
     cursor: Cursor | None = None
     tail: FileTail | ApiTail | None = None
-    redact: Redact | None = None
+    find_masks: FindMasks | None = None
+    masker: LogMasker | None = None
     is_uncertain: bool = True
     is_drained: bool = False
     is_due: bool = True
@@ -96,7 +97,7 @@ class LogRecorder:
     clock: Clock
     runtimes: Mapping[RuntimeKind, Runtime]
     state: Callable[[], ClusterState]
-    redactor: Callable[[AllocationId], Awaitable[Redact]]
+    open_finder: OpenFinder
     wasm_logs: Path
     is_new_node: bool
     export: LogExportQueue | None = None
@@ -291,7 +292,7 @@ class LogRecorder:
             one.cursor = await self._in_thread(partial(self.store.cursor, one.allocation))
         if one.tail is None:
             return
-        await self._refresh_redactor(one, one.origin)
+        await self._refresh_finder(one, one.origin)
         host = host_clock(self.clock)
         service, began_ms = one.origin.owner, host.wall()
         while True:
@@ -327,18 +328,17 @@ class LogRecorder:
                 await self._store(one, Batch(msgspec.structs.replace(one.cursor, is_closed=True), gaps=gaps))
 
     async def _store(self, one: _Instance, batch: Batch) -> None:
-        origin, lines, redact = one.origin, batch.lines, one.redact or str
+        origin, lines = one.origin, batch.lines
         assert origin is not None, "only an identified instance has a cursor"
+        redacted = await self._mask(one, batch)
 
-        def write() -> dict[int, str]:
-            redacted = _redacted(lines.texts, redact)
+        def write() -> None:
             block = pack(batch, redacted, self.clock.wall())
             if host_lead_ms(self.clock) < 0:  # Docker has dated these lines in the past, so they would expire early
                 block = replace(block, last_ms=max(block.last_ms, self.clock.wall()))
             self.store.append(origin, block)
-            return redacted
 
-        redacted = await self._in_thread(write)
+        await self._in_thread(write)
         one.cursor = batch.cursor
         one.stored_at = trio.current_time()
         self.counts["stored",] += len(lines)
@@ -350,16 +350,42 @@ class LogRecorder:
                 ExportBatch(origin.service, origin.allocation, origin.revision, lines.times_ms, lines.stderr, texts)
             )
 
-    async def _refresh_redactor(self, one: _Instance, origin: Origin) -> None:
+    async def _mask(self, instance: _Instance, batch: Batch) -> dict[int, str]:
+        """Return the masked text of the lines that have a secret. Raises NotAvailableError to copy them later."""
+        lines = batch.lines
+        if not lines:
+            return {}
+        assert instance.find_masks is not None, "`_copy` has set it"
+
+        # The last line that an earlier daemon has copied may have been cut.
+        is_resumed_at_cut = instance.masker is None and (instance.cursor or Cursor()).size > LONG_PIECE_CHARACTERS
+        masker = instance.masker or LogMasker()
+        # The runtime keeps the lines of a replica that stays, whereas withheld ones would be withheld for good.
+        placed = self.state().allocations.get(instance.allocation)
+        is_leaving = placed is None or placed.desired is not DesiredStatus.RUNNING
+        masked = await masker.mask(
+            instance.find_masks,
+            lines.texts,
+            lines.stderr,
+            lines.cuts,
+            follows_gap=is_resumed_at_cut or bool(batch.gaps),
+            may_withhold=is_leaving,
+        )
+        instance.masker = masker
+        return masked
+
+    async def _refresh_finder(self, instance: _Instance, origin: Origin) -> None:
         """A restart may bring new values. Once the replica is being removed, its secrets are forgotten."""
         state = self.state()
-        placed, service = state.allocations.get(one.allocation), state.services.get(origin.service)
+        is_placed = instance.allocation in state.allocations
+        if instance.find_masks is not None and (not is_placed or instance.is_drained):
+            return
+
+        service = state.services.get(origin.service)
         revision = None if service is None else service.find(origin.revision)
-        spec = state.spec_of(placed) if placed is not None else None if revision is None else revision.spec
-        if placed is None and spec is not None and not secrets_of(spec) and masked(spec) == spec:
-            one.redact = one.redact or str
-        elif one.redact is None or (placed is not None and not one.is_drained):
-            one.redact = await self.redactor(one.allocation)
+        has_no_secrets = not is_placed and revision is not None and not secrets_of(revision.spec)
+        project, _ = split_service_id(origin.service)
+        instance.find_masks = await self.open_finder(project, None if has_no_secrets else instance.allocation)
 
     async def _in_thread[T](self, function: Callable[[], T]) -> T:
         """One thread does all the work, a batch at a time, so instances take turns."""
@@ -397,10 +423,3 @@ async def _wait_for_output(one: _Instance, directories: DirectoryWatch) -> None:
         # The kernel does not report a write from between the last poll and the start of the watch.
         if not await trio.to_thread.run_sync(tail.backlog_bytes, cursor):
             await written.wait()
-
-
-def _redacted(texts: list[str], redact: Redact) -> dict[int, str]:
-    whole = "\n".join(texts)
-    if redact(whole) == whole and "…" not in whole:  # a truncated secret is recognized only at the end of a text
-        return {}
-    return {index: clean for index, text in enumerate(texts) if (clean := redact(text)) != text}

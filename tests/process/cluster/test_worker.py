@@ -23,6 +23,7 @@ SAY_ENVIRONMENT = """(module
     (i32.store (i32.const 68) (i32.const 26))
     (i32.store (i32.const 72) (i32.const 16384))
     (i32.store (i32.const 76) (i32.load (i32.const 4)))
+    (drop (call $write (i32.const 2) (i32.const 72) (i32.const 1) (i32.const 80)))
     (drop (call $write (i32.const 1) (i32.const 64) (i32.const 2) (i32.const 80)))))
 """
 SERVICE = """[[service]]
@@ -59,6 +60,16 @@ def test_worker_gets_its_replicas_secrets_but_cannot_vote_or_admit_nodes(tmp_pat
             for node in (worker, founder):
                 assert "PASSWORD=hunter2" in node.through_proxy("/told").text, node.name
             assert cluster.voters(worker) == ["n1"]
+
+            # The worker cannot read this secret, which its replica logs as part of a URL.
+            founder.cli("secrets", "set", "token", stdin=b"Ibis-token-6677").good()
+            until(lambda: "token" in worker.cli("secrets", "ls").out, "the worker knows of the secret")
+            worker.through_proxy("/told?hook=Ibis-token-6677")
+            until(lambda: "hook=" in worker.cli("logs", "told").out, "the request is logged")
+            for options in ((), ("--grep", "hook=")):
+                logged = founder.cli("logs", "told", *options).good().out
+                assert "hook=[redacted]" in logged
+                assert "Ibis" not in logged
 
             # It cannot encrypt a project's variables either, so the founder stores them for the next deploy.
             (tmp_path / "compose.yaml").write_text(COMPOSE)

@@ -224,3 +224,25 @@ def test_secret_plaintext_exists_only_in_replicas_that_use_it(node: Node, tmp_pa
     assert len(places) > len(plain) > 20
     limits = Path(f"/proc/{node.pid}/limits").read_text()
     assert re.search(r"^Max core file size +0 ", limits, re.MULTILINE), "a core dump would write secrets to disk"
+
+
+def test_secret_that_another_service_logs_is_masked_also_across_the_cut_in_a_long_line(node: Node) -> None:
+    """It follows the search for plain text, because the archive stores output as it is."""
+    (talker,) = node.containers(service="shop/talker")
+    late = "not-a-secret-yet"
+    for line in (f"GET /{late}", f"GET /hooks/{TOKEN}", "." * (16 * 1024 - 7) + f"{TOKEN} end"):
+        docker("exec", talker, "sh", "-c", f"echo '{line}' >/proc/1/fd/1")
+
+    def shown(*options: str) -> list[str]:
+        output = node.cli("logs", "shop/talker", "--json", *options).good().out
+        return [json.loads(line)["text"].lstrip(".") for line in output.splitlines()]
+
+    until(lambda: len(shown("--since", "1h")) == 4, "the lines are archived")
+    set_secret(node, "late", late, "--project", "shop")
+
+    masked = ["GET /[redacted]", "GET /hooks/[redacted]", "[redacted]", "[redacted] end"]
+    assert shown() == shown("--since", "1h") == masked
+    assert shown("--tail", "1") == masked[-1:]
+    for guess in (late[:8], TOKEN[:7], TOKEN[7:]):
+        assert shown("--grep", guess) == []
+    assert shown("--show-secrets", "--grep", "hooks") == [f"GET /hooks/{TOKEN}"]

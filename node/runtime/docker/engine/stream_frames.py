@@ -116,7 +116,7 @@ class LogReader:
                 piece = text[start : start + LINE_CHUNK_BYTES_MAX]
                 is_last = is_whole and start + LINE_CHUNK_BYTES_MAX >= len(text)
                 decoded = self._decoders[stream].decode(piece, is_last)
-                lines.append(LogLine(at_ms=at_ms, stream=stream, text=decoded))
+                lines.append(LogLine(at_ms=at_ms, stream=stream, text=decoded, is_cut=not is_last))
         return lines
 
 

@@ -56,6 +56,7 @@ class DockerLogFiles:
             [_time_ms(one.time) for one in found],
             bytes([one.stream == "stderr" for one in found]),
             [one.log.removesuffix("\n").removesuffix("\r") for one in found],
+            bytes([not entry.log.endswith("\n") for entry in found]),
         )
 
 

@@ -157,7 +157,7 @@ class Endpoints:
         self.peers = PeerClients(fake, lambda: fake.membership.members(), connect)
         self.events = EventQueries(fake, self.peers, fake)
         series = SeriesQueries("test", fake.figures, self.peers, fake)
-        replicas = ClusterReplicas(fake, self.peers, fake, fake, fake.redactor, EmptyArchive())
+        replicas = ClusterReplicas(fake, self.peers, fake, fake, EmptyArchive())
         cluster = ClusterReader(lambda: fake.admitted.state, lambda: fake.membership.members(), dict, set, set)
         collector = Collector(fake, cluster, replicas, no_files, series.read)
         diagnoser = Diagnoser(fake, collector, DiagnosisHistory())

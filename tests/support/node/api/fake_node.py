@@ -7,7 +7,7 @@ import msgspec
 import trio
 
 from node.alerts.event_retention import RetainedEvents
-from node.core.secrets.redaction import Redact, without_secrets
+from node.core.secrets.redaction import without_secrets
 from node.monitoring.timeseries.aggregation import Recorder
 from node.monitoring.timeseries.reader import SeriesReader
 from node.runtime.interface import ExecRequest
@@ -390,9 +390,6 @@ class FakeControl(FakeBlobs):
         last = looked[-1].sequence if looked else after or 0
         return EventsReply(observation=self.observation(), events=found, last_sequence=last)
 
-    async def redactor(self, allocation: AllocationId) -> Redact:
-        return lambda text: without_secrets(text, [one.decode() for one in self.secrets.values.values()])
-
     def retained_events(self) -> tuple[NodeEvent, ...]:
         """The events of this node that alerts rest on, however old."""
         standing = RetainedEvents()
@@ -465,12 +462,22 @@ class FakeControl(FakeBlobs):
 
     @contextlib.asynccontextmanager
     async def logs(
-        self, selection: ReplicaSelector, *, follow: bool, tail: int | None, since_ms: WallMs | None
+        self,
+        selection: ReplicaSelector,
+        *,
+        follow: bool,
+        tail: int | None,
+        since_ms: WallMs | None,
+        is_redacted: bool = False,
     ) -> AsyncGenerator[AsyncIterator[LogRecord], None]:
+        secrets = [value.decode() for value in self.secrets.values.values()] if is_redacted else []
         self.open_logs += 1
         try:
             # A nursery, as the real one has: what the reader raises would come out as a group.
-            async with trio.open_nursery() as nursery, contextlib.aclosing(self._records(follow, tail)) as records:
+            async with (
+                trio.open_nursery() as nursery,
+                contextlib.aclosing(self._records(follow, tail, secrets)) as records,
+            ):
                 yield records
                 nursery.cancel_scope.cancel()
         finally:
@@ -481,8 +488,9 @@ class FakeControl(FakeBlobs):
         with trio.CancelScope(shield=True):
             await self.notify()
 
-    async def _records(self, follow: bool, tail: int | None) -> AsyncGenerator[LogRecord, None]:
-        for index, text in [*enumerate(self.output)][-(tail or 3) :]:
+    async def _records(self, follow: bool, tail: int | None, secrets) -> AsyncGenerator[LogRecord, None]:
+        for index, line in [*enumerate(self.output)][-(tail or 3) :]:
+            text = without_secrets(line, secrets)
             yield LogRecord(service=WEB, allocation=self.copy, slot=0, at_ms=WallMs(index), stream="stdout", text=text)
         if tail == 1 and not follow:
             raise RuntimeFailedError("the engine went away")

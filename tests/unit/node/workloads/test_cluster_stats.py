@@ -16,5 +16,5 @@ async def test_replica_that_is_removed_during_the_read_is_left_out():
 
     local = SimpleNamespace(placed=lambda selection: [SimpleNamespace(allocation="a-1")], stats=stats)
     peers = SimpleNamespace(can_forward=lambda caller: False)
-    replicas = ClusterReplicas(local=local, peers=peers, reader=None, observed=None, archive=None, redactor=None)
+    replicas = ClusterReplicas(local=local, peers=peers, reader=None, observed=None, archive=None)
     assert await replicas.stats(INTERNAL_VIEWER, StatsQuery(allocation="a-1")) == ()

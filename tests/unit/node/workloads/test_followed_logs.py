@@ -59,7 +59,9 @@ async def test_output_of_a_process_that_ended_at_once_is_followed(policy, exit_c
 
     state = SimpleNamespace(allocations={allocation.id: allocation}, spec_of=lambda _allocation: assignment.spec)
     observed = SimpleNamespace(statuses={allocation.id: status}, changes=0, wait_change=never_changes)
-    local = LocalAllocations(NODE, None, SimpleNamespace(state=state), observed, {KIND: SimpleNamespace(logs=one_line)})
+    local = LocalAllocations(
+        NODE, None, SimpleNamespace(state=state), observed, {KIND: SimpleNamespace(logs=one_line)}, None
+    )
 
     async with local.logs(ReplicaSelector(allocation=allocation.id), follow=True, tail=None, since_ms=None) as records:
         with trio.fail_after(60):
@@ -72,6 +74,6 @@ async def test_replica_that_was_removed_with_its_spec_is_not_measured():
     assignment = make_assignment("a", RestartPolicy.ALWAYS)
     allocation = assignment.allocation
     observed = SimpleNamespace(statuses={allocation.id: SimpleNamespace(started_at_ms=1)})
-    local = LocalAllocations(NODE, None, SimpleNamespace(state=ClusterState()), observed, {})
+    local = LocalAllocations(NODE, None, SimpleNamespace(state=ClusterState()), observed, {}, None)
 
     assert await local.measure([allocation]) == ()

@@ -3,6 +3,7 @@
 import errno
 import os
 import struct
+from types import SimpleNamespace
 
 import pytest
 import trio
@@ -15,7 +16,8 @@ from node.workloads.log_archive.api_tail import ApiTail
 from node.workloads.log_archive.directory_watch import DirectoryWatch
 from node.workloads.log_archive.file_tail import FileTail
 from node.workloads.log_archive.recorder import COPY_S, POLL_S, WATCH_RETRY_S, LogRecorder
-from orca.errors import RuntimeFailedError
+from orca.errors import NotAvailableError, RuntimeFailedError
+from orca.model.replicas.allocation import Allocation
 from orca.model.spec.service import ContainerImage, LogSpec, RuntimeKind, ServiceSpec
 from tests.support.fakes.runtime import FakeRuntime, Script
 
@@ -43,6 +45,8 @@ class Node:
         self.archive = archive
         self.copied = []
         self.looks = 0
+        self.reaches_member = True
+        self.state = ClusterState()
 
         kind = RuntimeKind.WASM if source == "wasm files" else RuntimeKind.DOCKER
         self.runtime = RuntimeWithFiles(kind) if source == "docker files" else FakeRuntime(kind)
@@ -52,8 +56,8 @@ class Node:
             store=archive.store,
             clock=self,
             runtimes={kind: self.runtime},
-            state=ClusterState,
-            redactor=self.redactor,
+            state=lambda: self.state,
+            open_finder=self.open_finder,
             wasm_logs=path / "wasm" / "logs",
             is_new_node=True,
         )
@@ -62,8 +66,12 @@ class Node:
     def wall(self):
         return self.runtime.engine.wall()
 
-    async def redactor(self, _allocation):
-        return str
+    async def open_finder(self, _project, _allocation):
+        return self.find_masks
+
+    async def find_masks(self, _text):
+        if not self.reaches_member:
+            raise NotAvailableError("no member responds")
 
     async def start(self, nursery):
         await nursery.start(self.runtime.run, lambda event: self.recorder.on_event(self.runtime.kind, event))
@@ -243,3 +251,18 @@ async def test_write_wakes_only_its_own_directory_unless_events_were_lost(tmp_pa
     overflow = struct.pack("iIII", -1, 0x4000, 0, 0)
     watch._dispatch(overflow)
     assert silent.is_set()
+
+
+@pytest.mark.parametrize("source", SOURCES)
+async def test_lines_wait_in_the_runtime_until_a_member_can_mask_them(node, nursery, autojump_clock):
+    replica = Allocation(id=REPLICA, service="shop/web", slot=0, node="n", revision=1, template="t", created_at_ms=1)
+    node.state = SimpleNamespace(allocations={REPLICA: replica}, services={})
+    node.reaches_member = False
+    await node.start(nursery)
+    node.print("first")
+    await trio.sleep(SETTLE_S)
+    assert node.copied == []
+
+    node.reaches_member = True
+    await trio.sleep(SETTLE_S)
+    assert node.copied == ["first"]
