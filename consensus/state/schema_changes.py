@@ -65,3 +65,4 @@ class SchemaChange:
     TOKEN_SUBJECTS: Final = 8  # the audit log names an API token, and not only its ID
 
     LOG_SECRETS: Final = 9  # every member finds secrets in the logs of a worker
+    BUNDLE_LABELS: Final = 9  # every node watches the single writable files of its replicas, and reports a write

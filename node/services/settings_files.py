@@ -1,6 +1,7 @@
 """Decide whether a settings file that an application may save is mounted from the host or shipped. Never blocks.
 
-Compose mounts it writable. That is possible only where the file is, and it ties the service to that node.
+Compose mounts it writable. That is possible only where the file is, and it ties the service to that node. Only
+a CLI of 0.7.0 leaves this choice to the node.
 """
 
 from collections.abc import Collection

@@ -20,6 +20,7 @@ from node.app_data.volumes.seeding import Seeder
 from node.app_data.volumes.sent_files.archives import Archives
 from node.app_data.volumes.sent_files.messages import review_rpc
 from node.app_data.volumes.sent_files.updater import FileUpdater
+from node.app_data.volumes.sent_files.written_files import WriteWatcher
 from node.app_data.volumes.transfer.context import TransferContext
 from node.app_data.volumes.transfer.local_volumes import LocalVolumes
 from node.app_data.volumes.volume_monitor import VolumeMonitor
@@ -155,6 +156,7 @@ class Workloads:
         compose = None if runtimes.docker is None else runtimes.docker.compose
         self._adoption = ComposeAdoption(node, context.identity.name, clock, replica, compose, web_ports)
         self._seeder = Seeder(cluster.mesh, context.blobs, cluster.blob_sharing, self._updater)
+        self._write_watcher = WriteWatcher(node, clock, replica, self._updater)
         self._reviews = review_rpc(cluster.mesh, self._updater.review)
         files = ProjectFiles(seed=self._seeder.rpc.call, review=self._reviews.call, sent_to=self._updater.sent_to)
         directories = f"{context.data_path.absolute()}{ROOT_SUFFIX}"
@@ -250,6 +252,7 @@ class Workloads:
             tasks={
                 "volume monitor": self._volume_monitor.run,
                 "tracked files": partial(self._updater.run, cluster.changes.decided),
+                "writable files": partial(self._write_watcher.run, cluster.changes.decided),
                 "volume ownership": runner.ownership.confirm,
                 "database members": runner.members.run,
                 "log archive": self._logs.run,

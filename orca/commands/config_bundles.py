@@ -1,19 +1,22 @@
-"""Pack relative config binds into bundles, so that they ship with the revision. Blocking; call it from a thread."""
+"""Pack read-only relative binds into bundles, so that they ship with the revision. Blocking; call it from a thread."""
 
 import hashlib
 import os
 import stat
 from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
 from msgspec.structs import replace
 
+from orca.commands.bind_choice import BindChoice
 from orca.commands.deploy import DeployInput
 from orca.errors import InvalidRequestError
 from orca.git.tracked_files import TrackedFiles
 from orca.host import safe_paths
 from orca.model.ids import BlobDigest, ServiceId
+from orca.model.sources.bundle_labels import with_bundle_labels
 from orca.model.spec.config_bundle import BUNDLE_BYTES_MAX, BUNDLE_ENTRIES_MAX, BundleEntry, EntryKind, encode_bundle
 from orca.model.spec.mount_options import MountOptions
 from orca.model.spec.service import MountSpec, RuntimeKind, ServiceSpec
@@ -29,11 +32,12 @@ _ENTRY_STEPS: Final = 5
 def ship_config(
     given: DeployInput,
     binds: Sequence[RelativeBind],
+    choice: BindChoice,
     *,
     checkout: Path | None = None,
     remembered: Mapping[str, bytes] | None = None,
 ) -> DeployInput:
-    """Replace every config bind in `given` with a bundle. Other binds remain host paths.
+    """Replace the binds that `choice` lets ship with bundles. Other binds remain host paths.
 
     `checkout` is the untrusted tree of a git push. Raises InvalidRequestError for a bind that points outside it.
     `remembered` has the bundles of untracked files that are not here, by their paths.
@@ -43,10 +47,10 @@ def ship_config(
         for bind in binds:
             if bind.mount.source not in remembered:
                 check_inside(Path(bind.mount.source), checkout)
-    configs = [bind for bind in binds if bind.mount.source in remembered or _is_config(bind)]
+    configs = [bind for bind in binds if choice.may_ship(bind)]
     written = _written_paths(given.specs, configs)
     shipped: dict[tuple[ServiceId, str], MountSpec] = {}
-    blobs, warnings = dict(given.blobs), list(given.warnings)
+    blobs, warnings = dict(given.blobs), [*given.warnings, *choice.warnings]
     above_written = {parent for path in written for parent in path.parents}
     digests: dict[Path, BlobDigest] = {}
     budget = Budget()
@@ -61,7 +65,7 @@ def ship_config(
                 continue  # it arrives with the tracked files of that directory, and is shared with the writer
             if path not in digests:
                 bundle = remembered.get(bind.mount.source) or _pack(path, budget, is_checkout=checkout is not None)
-                digests[path] = BlobDigest(f"sha256:{hashlib.sha256(bundle).hexdigest()}")
+                digests[path] = _digest_of(bundle)
                 blobs[digests[path]] = bundle
         except (OSError, ValueError) as error:
             if budget.exceeded:
@@ -71,49 +75,50 @@ def ship_config(
         shipped[bind.service, bind.mount.target] = replace(
             bind.mount, source=bind.written, content=digests[path], read_only=True, options=_shipped_options(bind.mount)
         )
-        if not bind.mount.read_only and not (checkout is None and bind.may_be_saved()):  # or else the node decides
-            warnings.append(
-                f"{bind.where}: {bind.written} is shipped read-only; add `:ro` to confirm, or `:rw` if it is written to"
-            )
+        if not bind.mount.read_only:
+            warnings.append(_frozen_warning(bind, is_remembered=is_remembered))
     specs = tuple(
         replace(spec, mounts=tuple(shipped.get((spec.id, one.target), one) for one in spec.mounts))
         for spec in given.specs
     )
-    packed = [bind for bind in configs if (bind.service, bind.mount.target) in shipped]
-    if checkout is None:
-        warnings += _snapshot_warnings(packed)
-    return replace(given, specs=specs, blobs=blobs, host_binds=_host_binds(packed), warnings=tuple(warnings))
+    given = replace(given, specs=specs, blobs=blobs, warnings=tuple(warnings))
+    labelled = [bind for bind in binds if bind.mount.source in choice.labelled]
+    return _with_bundle_labels(given, labelled, is_checkout=checkout is not None)
+
+
+def _frozen_warning(bind: RelativeBind, *, is_remembered: bool) -> str:
+    needs = "a deploy from a checkout that has it"
+    if not is_remembered:
+        needs = "a token that is not limited to projects, and this release on every node"
+    return f"{bind.where}: {bind.written} is shipped read-only; add `:ro` to confirm. To be writable, it needs {needs}"
 
 
 def _is_left_out(bind: RelativeBind, path: Path, tracked: TrackedFiles, is_remembered: bool) -> bool:
     """Return whether `bind` is a `:ro` file that no deploy would send with the writable directory around it."""
-    if not bind.mount.read_only or bind.is_data_file():
+    if not bind.mount.read_only:
         return False
     return is_remembered or (path.is_file() and not tracked.is_tracked(path))
 
 
-def _host_binds(binds: Sequence[RelativeBind]) -> dict[ServiceId, tuple[MountSpec, ...]]:
-    """Return the binds of files that an application may save, and the read-only binds that show those files."""
-    saved = {Path(bind.mount.source) for bind in binds if bind.may_be_saved()}
-    showing = saved.union(*(path.parents for path in saved))
-    found: dict[ServiceId, tuple[MountSpec, ...]] = {}
+def _with_bundle_labels(given: DeployInput, binds: Sequence[RelativeBind], *, is_checkout: bool) -> DeployInput:
+    """Give each of `binds` a label with the bundle of its files."""
+    blobs = dict(given.blobs)
+    digests: dict[str, BlobDigest] = {}
+    for source in dict.fromkeys(bind.mount.source for bind in binds):
+        with suppress(OSError, ValueError):  # it is mounted from the host all the same
+            bundle = _pack(Path(os.path.realpath(source)), Budget(), is_checkout=is_checkout)
+            digests[source] = _digest_of(bundle)
+            blobs[digests[source]] = bundle
+
+    labels: dict[ServiceId, dict[str, BlobDigest | None]] = {}
     for bind in binds:
-        if Path(bind.mount.source) in showing:
-            mount = replace(bind.mount, read_only=not bind.may_be_saved())
-            found[bind.service] = (*found.get(bind.service, ()), mount)
-    return found
+        labels.setdefault(bind.service, {})[bind.mount.target] = digests.get(bind.mount.source)
+    specs = tuple(with_bundle_labels(spec, labels[spec.id]) if spec.id in labels else spec for spec in given.specs)
+    return replace(given, specs=specs, blobs=blobs)
 
 
-def _snapshot_warnings(binds: Iterable[RelativeBind]) -> list[str]:
-    """Name, in one warning, what the host often updates in place: directories and certificates."""
-    live = [one for one in binds if Path(one.mount.source).is_dir() or one.written.endswith((".crt", ".pem", ".key"))]
-    if not live:
-        return []
-    text = (
-        f"{live[0].where}: {', '.join(dict.fromkeys(one.written for one in live))}: shipped as a snapshot, so changes "
-        "on the host appear only after the next deploy; give an absolute path to keep a mount live"
-    )
-    return [text]
+def _digest_of(bundle: bytes) -> BlobDigest:
+    return BlobDigest(f"sha256:{hashlib.sha256(bundle).hexdigest()}")
 
 
 def check_sources(specs: Iterable[ServiceSpec], paths: Iterable[str]) -> None:
@@ -128,17 +133,6 @@ def check_sources(specs: Iterable[ServiceSpec], paths: Iterable[str]) -> None:
 
 def _shipped_options(mount: MountSpec) -> MountOptions | None:
     return mount.options and replace(mount.options, propagation="").or_none()
-
-
-def _is_config(bind: RelativeBind) -> bool:
-    if bind.mount.read_only:
-        return True
-    try:
-        info = Path(bind.mount.source).stat()
-    except OSError:
-        return False
-    # An empty file is usually there for the application to fill.
-    return stat.S_ISREG(info.st_mode) and info.st_size > 0 and bind.is_config_file()
 
 
 def _written_paths(specs: Iterable[ServiceSpec], configs: Iterable[RelativeBind]) -> set[Path]:

@@ -32,7 +32,7 @@ from orca.model.images.registry_credentials import RegistryCredentials
 from orca.model.previews import CopyRequest
 from orca.model.sources.directories import Seed
 from orca.model.sources.variables import ProjectVariables
-from orca.model.spec.service import MountSpec, ServiceSpec
+from orca.model.spec.service import ServiceSpec
 from orca.model.updates.progress import RehearsalRequest
 
 BUILD_LINES_KEPT: Final = 15
@@ -49,7 +49,6 @@ class DeployInput(msgspec.Struct, frozen=True, kw_only=True):
     builds: tuple[BuildSpec, ...] = ()
     warnings: tuple[str, ...] = ()
     logins: dict[str, RegistryCredentials] = {}
-    host_binds: dict[ServiceId, tuple[MountSpec, ...]] = {}
     keep: tuple[ServiceId, ...] = ()
     """Deployed services that are not pruned."""
     credentials: tuple[str, ...] = ()
@@ -155,7 +154,6 @@ def deploy_request(given: DeployInput, options: DeployOptions, ticket: int = 0) 
         logins=given.logins,
         keep_images=options.keep_images,
         ticket=ticket,
-        host_binds=given.host_binds,
         credentials=given.credentials,
         variables=given.variables,
         seeds=given.seeds,

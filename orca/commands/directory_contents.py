@@ -10,13 +10,15 @@ from functools import cached_property, partial
 from pathlib import Path
 from typing import IO, Final
 
+from msgspec.structs import replace
+
 from orca.commands import local_files
 from orca.commands.local_files import LocalFile, Parts
 from orca.commands.spooled_blob import SpooledBlob
 from orca.errors import InvalidRequestError, PayloadTooLargeError
 from orca.git.tracked_files import TrackedFiles
 from orca.model.ids import BlobDigest
-from orca.model.sources.directories import NO_FILES, Checkout, ProjectDirectory, Seed
+from orca.model.sources.directories import NO_FILES, Checkout, Permissions, ProjectDirectory, Seed
 from orca.model.sources.sent_files import Manifest, decode_manifest, encode_manifest
 from orca.model.units import format_bytes
 
@@ -45,7 +47,8 @@ class Contents:
 class LocalDirectory:
     """The directory or file at `root`, which the service file at `where` calls `written`, and its `place` on a node.
 
-    `mounted` are the paths in it that services mount. The `env_files` are untracked outside a repository.
+    `mounted` are the paths in it that services mount. The `env_files` are untracked outside a repository. A single
+    file that `has_bundle` is not data yet, so it is sent even if it is untracked.
     """
 
     root: Path
@@ -55,13 +58,14 @@ class LocalDirectory:
     mounted: Collection[str]
     tracked: TrackedFiles
     env_files: Collection[Path] = ()
+    has_bundle: bool = False
 
     def contents(self, *, is_seeded: bool, sends_tracked: bool, is_plan: bool) -> Contents:
         """Return what to send. A new directory `is_seeded` with all of its files. Raises OrcaError."""
         contents = Contents()
         seed = self._seed(contents, is_plan=is_plan, sends_tracked=sends_tracked) if is_seeded else Seed()
         checkout = self._checkout(contents) if sends_tracked else None
-        if not is_seeded:
+        if not is_seeded and not self.has_bundle:
             contents.warnings += self._unsent_warnings(are_tracked_sent=checkout is not None)
         if is_seeded or checkout is not None:
             contents.seed = Seed(digest=seed.digest, archive=seed.archive, checkout=checkout)
@@ -86,10 +90,11 @@ class LocalDirectory:
                 f"{self._start_without}"
             )
         later = "update only its tracked files" if sends_tracked else "leave it alone"
-        contents.warnings.append(
-            f"{self._name} is new, and starts in {self.place.path} with what is here ({_amount(files)}); "
-            f"later deploys {later}"
-        )
+        if not self.has_bundle:
+            contents.warnings.append(
+                f"{self._name} is new, and starts in {self.place.path} with what is here ({_amount(files)}); "
+                f"later deploys {later}"
+            )
         return Seed(digest=digest or NO_FILES, archive=archive)
 
     def _checkout(self, contents: Contents) -> Checkout | None:
@@ -99,7 +104,9 @@ class LocalDirectory:
             return None
         try:
             near = list(local_files.walk(self.root, self._has_tracked_files))
-            files = local_files.within_limit(file for file in near if self._is_tracked(file))
+            files = local_files.within_limit(file for file in near if self.has_bundle or self._is_tracked(file))
+            if self._earlier_file is not None and not files:
+                return None  # a node that has not got the file yet still needs it
             manifest = self._manifest(files)
             manifests = self._add_archives(contents, manifest)
         except (OSError, PayloadTooLargeError) as error:
@@ -117,6 +124,8 @@ class LocalDirectory:
         )
 
     def _manifest(self, files: Sequence[LocalFile]) -> Manifest:
+        if self.has_bundle and files:
+            return self._manifest_of_file(files[0])
         described = local_files.describe(files, is_from_git=self._is_in_git)
         released: set[bytes] = set()
         gone: set[bytes] = set()
@@ -133,6 +142,15 @@ class LocalDirectory:
         released.update(paths[full] for full in self.tracked.ignored(self.root, paths))
         still_released = tuple(sorted(released - described.keys()))
         return Manifest(files=described, released=still_released, is_from_git=self._is_in_git)
+
+    def _manifest_of_file(self, file: LocalFile) -> Manifest:
+        is_from_git = self._is_in_git and self._is_tracked(file)
+        permissions = Permissions(uid=file.status.st_uid, gid=file.status.st_gid, mode=file.status.st_mode & 0o777)
+        first = None if self._earlier_file is None else self._earlier_file.first_permissions
+        if first is not None:  # or each checkout would make another release of the same file
+            permissions = first if is_from_git else replace(first, mode=permissions.mode)
+        described = local_files.describe([file], is_from_git=is_from_git)
+        return Manifest(files=described, is_from_git=is_from_git, first_permissions=permissions)
 
     def _add_archives(self, contents: Contents, whole: Manifest) -> dict[BlobDigest, bytes]:
         """Give each mounted path its own blob, so that an edit replaces only the replicas that see it."""
@@ -221,6 +239,12 @@ class LocalDirectory:
     @cached_property
     def _earlier(self) -> dict[str, Manifest]:
         return {below: decode_manifest(sent.manifest) for below, sent in self.place.sent.items()}
+
+    @property
+    def _earlier_file(self) -> Manifest | None:
+        """The manifest that was sent last, if it is that of a single file."""
+        earlier = self._earlier.get("")
+        return earlier if earlier is not None and b"" in earlier.files else None
 
     @property
     def _is_in_git(self) -> bool:

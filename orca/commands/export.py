@@ -5,11 +5,13 @@ from collections.abc import Sequence
 from pathlib import Path
 
 import trio
+from msgspec.structs import replace
 
 from orca.client import NodeClient
 from orca.client.backups import write_atomically
 from orca.commands.name_resolution import select_services
 from orca.errors import ConflictError, InvalidRequestError, NotFoundError
+from orca.model.sources.bundle_labels import unwritten_mounts, with_bundle_labels
 from orca.model.sources.sent_files import with_files_labels
 from orca.model.spec.job_derivation import is_run
 from orca.model.spec.service import ServiceSpec, blobs_of
@@ -21,11 +23,17 @@ async def running_specs(client: NodeClient, names: Sequence[str], project: str |
     """Return the specs of the named services, or else of all except generated runs. Raises NotFoundError."""
     services = select_services(names, (await client.services()).services, project)
     specs = [(await client.service(one.id)).spec for one in services]
-    # The file mounts a project's directories by their host paths, and a deploy of it leaves their files alone.
-    specs = [with_files_labels(spec, {}) for spec in specs if names or not is_run(spec)]
+    specs = [_without_sent_files(spec) for spec in specs if names or not is_run(spec)]
     if not specs:
         raise NotFoundError("no services to export" + (f" in project {project}" if project else ""), hint="see orca ls")
     return specs
+
+
+def _without_sent_files(spec: ServiceSpec) -> ServiceSpec:
+    """The file mounts a project's directories by their host paths, and a deploy of it leaves their files alone."""
+    unwritten = unwritten_mounts(spec)
+    mounts = tuple(replace(mount, is_data=True) if mount in unwritten else mount for mount in spec.mounts)
+    return with_bundle_labels(with_files_labels(replace(spec, mounts=mounts), {}), {})
 
 
 async def export_directory(client: NodeClient, specs: Sequence[ServiceSpec], directory: Path) -> None:

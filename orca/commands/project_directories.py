@@ -11,6 +11,7 @@ import trio
 from msgspec.structs import replace
 
 from orca.client import NodeClient
+from orca.commands.bind_choice import BindChoice
 from orca.commands.deploy import DeployInput
 from orca.commands.directory_contents import Contents, LocalDirectory
 from orca.errors import ForbiddenError
@@ -44,6 +45,7 @@ class LocalSources:
     service_files: Sequence[str]
     tracked: TrackedFiles
     env_files: Collection[Path] = ()
+    choice: BindChoice = field(default_factory=BindChoice)
 
 
 @dataclass
@@ -66,15 +68,13 @@ async def with_project_directories(
 ) -> DeployInput:
     """Return `given` with the project's own paths, and with the files that go there. Raises OrcaError."""
     unshipped = {(spec.id, mount.target) for spec in given.specs for mount in spec.mounts if mount.content is None}
-    offered = {(service, mount.target) for service, mounts in given.host_binds.items() for mount in mounts}
     paths: dict[tuple[ServiceId, str], str] = {}
     for project in dict.fromkeys(spec.project for spec in given.specs):
         own = [bind for bind in binds if split_service_id(bind.service)[0] == project]
-        directories = _group(bind for bind in own if _place_of(bind) in unshipped | offered)
-        reply = await _find(client, project, directories, sources.service_files, upload.data_from)
+        directories = _group(bind for bind in own if _place_of(bind) in unshipped)
+        reply = await _find(client, project, directories, sources, upload.data_from)
         for directory, place in zip(directories, reply.directories, strict=False):
-            host_binds = [bind for bind in directory.binds if _place_of(bind) in unshipped]
-            if not await _belongs_to_project(directory, host_binds, place):
+            if not await _belongs_to_project(directory, place):
                 continue
             for bind in directory.binds:
                 paths[_place_of(bind)] = posixpath.normpath(posixpath.join(place.path, directory.below(bind)))
@@ -92,17 +92,15 @@ async def with_project_directories(
                 else:
                     contents.warnings.clear()  # they are about a path that a preview does not use
                 given = _with_contents(given, directory, place, contents)
-    return _with_paths(given, paths, keeps_local=bool(sources.service_files))
+    return _with_paths(given, paths)
 
 
-async def _belongs_to_project(
-    directory: _Directory, host_binds: Sequence[RelativeBind], place: ProjectDirectory
-) -> bool:
+async def _belongs_to_project(directory: _Directory, place: ProjectDirectory) -> bool:
     """A path that no service writes to does only if it is mounted already, or is too large to be shipped."""
-    if place.is_mounted or place.sent or any(not bind.mount.read_only for bind in host_binds):
+    if place.is_mounted or place.sent or any(not bind.mount.read_only for bind in directory.binds):
         return True
     local = trio.Path(directory.local)
-    return bool(host_binds) and place.is_new and (await local.is_dir() or await local.is_file())
+    return place.is_new and (await local.is_dir() or await local.is_file())
 
 
 async def _can_seed(directory: _Directory) -> bool:
@@ -119,6 +117,7 @@ async def _local_directory(directory: _Directory, place: ProjectDirectory, sourc
         mounted={directory.below(bind) for bind in directory.binds},
         tracked=sources.tracked,
         env_files=sources.env_files,
+        has_bundle=directory.local in sources.choice.labelled,
     )
 
 
@@ -140,7 +139,7 @@ async def _find(
     client: NodeClient,
     project: ProjectName,
     directories: Sequence[_Directory],
-    service_files: Sequence[str],
+    sources: LocalSources,
     source: ProjectName | None,
 ) -> DirectoriesReply:
     """Return the place of each directory; no places if the node cannot tell."""
@@ -153,10 +152,10 @@ async def _find(
             for bind in directory.binds
         )
         relative = posixpath.normpath(directory.outermost.written)
-        local = directory.local if service_files else ""
+        local = directory.local if sources.service_files and directory.local not in sources.choice.portable else ""
         asked.append(RelativeDirectory(relative=relative, mounts=tuple(mounts), local=local))
 
-    request = DirectoriesRequest(directories=tuple(asked), service_files=tuple(service_files))
+    request = DirectoriesRequest(directories=tuple(asked), service_files=tuple(sources.service_files))
     try:
         return await client.about_sources.directories(project, request)
     except ForbiddenError:  # a preview that this token is about to create
@@ -169,17 +168,13 @@ async def _find(
     return replace(reply, directories=tuple(places), is_preview=True)
 
 
-def _with_paths(given: DeployInput, paths: Mapping[tuple[ServiceId, str], str], *, keeps_local: bool) -> DeployInput:
+def _with_paths(given: DeployInput, paths: Mapping[tuple[ServiceId, str], str]) -> DeployInput:
     def moved(service: ServiceId, mount: MountSpec) -> MountSpec:
         path = paths.get((service, mount.target))
         return mount if path is None or mount.content is not None else replace(mount, source=path)
 
     specs = tuple(replace(spec, mounts=tuple(moved(spec.id, one) for one in spec.mounts)) for spec in given.specs)
-    host_binds = {}
-    for service, mounts in given.host_binds.items():
-        if kept := [moved(service, one) for one in mounts if keeps_local or (service, one.target) in paths]:
-            host_binds[service] = tuple(kept)
-    return replace(given, specs=specs, host_binds=host_binds)
+    return replace(given, specs=specs)
 
 
 def _place_warnings(directory: _Directory, place: ProjectDirectory) -> list[str]:

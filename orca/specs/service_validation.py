@@ -13,8 +13,10 @@ from orca.model.secrets.references import SECRET_NAME, referenced_secrets
 from orca.model.spec.ingress import why_not_public
 from orca.model.spec.rollout import DeployStrategy, UpdateOrder
 from orca.model.spec.service import (
+    BUNDLE_LABEL,
     FILES_LABEL,
     FOUND_IN_PLACE,
+    NO_BUNDLE,
     ContainerImage,
     ExecCheck,
     HttpCheck,
@@ -232,7 +234,8 @@ def _env_and_labels(spec: ServiceSpec) -> Iterator[Fault]:
         if not name or len(name) > 512:
             yield Fault(path, f"invalid label {shown(name)}", "a name of 1 to 512 characters")
         names_files = name.startswith(FILES_LABEL) and _DIGEST.fullmatch(value.removesuffix(FOUND_IN_PLACE))
-        if name.startswith("orca.") and not names_files:
+        names_bundle = name.startswith(BUNDLE_LABEL) and (value == NO_BUNDLE or _DIGEST.fullmatch(value))
+        if name.startswith("orca.") and not (names_files or names_bundle):
             yield Fault(path, "labels that start with 'orca.' are reserved", "another name")
         yield from texts(path, (name, value))
 
@@ -311,8 +314,8 @@ def _mount(path: str, mount: MountSpec) -> Iterator[Fault]:
         allowed = "letters, digits, '_', '.' and '-'"
         yield Fault(f"{path}.source", f"invalid volume name {shown(mount.source)}", allowed)
     if mount.content is not None:
-        if mount.kind is not MountKind.BIND or not mount.read_only or not _DIGEST.fullmatch(mount.content):
-            allowed = "sha256: and 64 hex digits, on a read-only bind mount"
+        if mount.kind is not MountKind.BIND or not _DIGEST.fullmatch(mount.content):
+            allowed = "sha256: and 64 hex digits, on a bind mount"
             yield Fault(f"{path}.content", "invalid content for this mount", allowed)
     elif mount.kind is MountKind.BIND and mount.source != "/" and not _is_clean_path(mount.source):
         allowed = "an absolute host path, without '..' and without a trailing '/'"

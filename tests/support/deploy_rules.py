@@ -1,7 +1,7 @@
 """What a project runs after each deploy, push and rollback, according to the manual. It uses none of Orca's code.
 
 What git tracks comes from the checkout or commit. What it does not track, the project remembers. Harm needs consent,
-what the app wrote is never overwritten, and a rollback takes a release back.
+what the app wrote or uses is never overwritten, and a rollback takes a release back.
 
 Each file of the project holds one word, so a set of files is a mapping from paths to words.
 """
@@ -27,6 +27,7 @@ class Outcome(enum.Enum):
     FAILED = "failed"
     NEEDS_CONSENT = "needs consent"
     CONFLICT = "conflict"
+    IN_USE = "in use"
     NO_EARLIER_RELEASE = "no earlier release"
 
 
@@ -76,13 +77,17 @@ class Release:
 class Project:
     """The `running` release, the one before it, and the files in the bind on the `server`.
 
-    If the last deploy has `failed`, the project remembers its inputs until a rollback or the next deploy.
+    If the last deploy has `failed`, the project remembers its inputs until a rollback or the next deploy. The replica
+    has the `held` files open for writing, and has made a companion for the present version of the `accompanied` ones.
     """
 
     running: Release = field(default_factory=Release)
     failed: Release | None = None
     earlier: Release | None = None
     server: dict[str, str] = field(default_factory=dict)
+    held: set[str] = field(default_factory=set)
+    accompanied: set[str] = field(default_factory=set)
+    is_bind_in_git: bool = True
 
     @property
     def latest(self):
@@ -97,6 +102,8 @@ class Project:
         """Deploy `source`. Without `is_production`, the project's remembered choice of files applies."""
         old = self.latest
         new = _release_from(source, old, old.is_production if is_production is None else is_production)
+        if self._touched(new) & (self.held | self.accompanied):
+            return Outcome.IN_USE
         if self.conflicts(new.bind):
             return Outcome.CONFLICT
         if old.tracked and self._does_harm(old, new) and not has_consent:
@@ -135,7 +142,23 @@ class Project:
         changed = [path for path in files if path.startswith(BIND) and files[path] != sent.get(path)]
         return [path for path in changed if self.server.get(path) not in (sent.get(path), files[path])]
 
+    def write(self, path, word):
+        """Put `word` into a file on the server, or delete the file if it is None."""
+        self.accompanied.discard(path)
+        if word is None:
+            self.held.discard(path)
+            del self.server[path]
+        else:
+            self.server[path] = word
+
+    def _touched(self, release):
+        """Return the files that are still as they were sent, and that `release` replaces or deletes."""
+        sent = self.running.bind
+        return {path for path, word in sent.items() if self.server.get(path) == word != release.bind.get(path)}
+
     def _does_harm(self, old, new):
+        if self._touched(new) and not self.is_bind_in_git:
+            return True
         drops_domain = new.domain not in (self.running.domain, old.domain)
         return drops_domain or _replaces_anothers_file(old, new) or _loses_anothers_edit(old, new)
 
@@ -144,10 +167,8 @@ class Project:
         for path in sorted(sent | release.bind):
             if self.server.get(path) != sent.get(path):
                 continue  # the app has written or deleted it
-            if path in release.bind:
-                self.server[path] = release.bind[path]
-            else:
-                del self.server[path]
+            if path not in self.accompanied:  # only a rollback gets this far with such a file
+                self.write(path, release.bind.get(path))
         self.running = release
 
 

@@ -5,7 +5,7 @@ from typing import ClassVar
 import msgspec
 
 from consensus.state.commands.base import Change, CommandPart, SystemCommand
-from orca.model.ids import AllocationId, NodeId, ServiceId, SpecRevision
+from orca.model.ids import AllocationId, NodeId, ProjectName, ServiceId, SpecRevision
 
 
 class Reservation(CommandPart, frozen=True, kw_only=True):
@@ -61,6 +61,16 @@ class ReportFileConflict(SystemCommand, frozen=True, kw_only=True, tag="report_f
     message: str
 
 
+class KeepWrittenFile(SystemCommand, frozen=True, kw_only=True, tag="keep_written_file"):
+    """An app on `node` has written to the file that `project` mounts from `path`, which is therefore data."""
+
+    since: ClassVar[int] = 9
+
+    project: ProjectName
+    path: str
+    node: NodeId
+
+
 class RecordVolumeBackup(SystemCommand, frozen=True, kw_only=True, tag="record_volume_backup"):
     """A backup of the volume that began at `at_ms` has been sent in full."""
 
@@ -75,5 +85,11 @@ class AcceptEmptyVolumes(Change, frozen=True, kw_only=True, tag="accept_empty_vo
 
 
 VolumeCommand = (
-    ReserveVolumes | ConfirmVolume | ReportMissingVolume | ReportFileConflict | RecordVolumeBackup | AcceptEmptyVolumes
+    ReserveVolumes
+    | ConfirmVolume
+    | ReportMissingVolume
+    | ReportFileConflict
+    | KeepWrittenFile
+    | RecordVolumeBackup
+    | AcceptEmptyVolumes
 )

@@ -19,7 +19,9 @@ from node.app_data.volumes.project_directories import DirectoryFinder
 from node.app_data.volumes.scaling_checks import review_scaling
 from node.app_data.volumes.seeding import SeedRequest
 from node.app_data.volumes.sent_files.deploy_review import AskNode, review_files
+from node.app_data.volumes.sent_files.written_files import unwritten_paths, with_unwritten_files
 from node.core.state.proposer import raise_if_rejected
+from node.runtime.bind_source_inspection import PathInfo
 from orca.errors import ConflictError, InvalidRequestError
 from orca.model.access.roles_and_ca_states import Author
 from orca.model.ids import BlobDigest, NodeId, ProjectName, RequestId, ServiceId, display_name
@@ -69,6 +71,7 @@ class StorageService:
             directories=tuple(directories),
             is_preview=project in state.project_copies,
             updates_files=state.schema >= SchemaChange.SENT_FILES,
+            allows_host_files=state.schema >= SchemaChange.BUNDLE_LABELS,
         )
 
     async def plan(
@@ -82,7 +85,13 @@ class StorageService:
         findings = await self._find(specs)
         checkouts = {path: seed.checkout for path, seed in seeds.items() if seed.checkout is not None}
         review = await review_files(self._replica.state, specs, checkouts, findings, self._files.review)
-        specs = review.specs
+        specs = with_unwritten_files(self._replica.state, review.specs)
+        # Any node can get an unwritten file from its revision, so the ones that have it already must not count.
+        unwritten = unwritten_paths(self._replica.state, specs)
+        findings = {
+            node: {path: PathInfo() if path in unwritten else info for path, info in paths.items()}
+            for node, paths in findings.items()
+        }
         seeds = {path: seed for path, seed in seeds.items() if self._is_still_new(path, seed, findings)}
         filled = [*seeds, *_paths_with_files(specs)]
 

@@ -28,6 +28,7 @@ from orca.errors import ConflictError
 from orca.model.deploys.harm import Harm
 from orca.model.ids import NodeId, display_name
 from orca.model.replicas.allocation import DesiredStatus
+from orca.model.sources.bundle_labels import unwritten_mounts
 from orca.model.sources.directories import Seed
 from orca.model.spec.job_derivation import is_run
 from orca.model.spec.service import MountKind, MountSpec, ServiceSpec, template_of
@@ -105,7 +106,7 @@ def _normalize(spec: ServiceSpec, findings: Findings) -> ServiceSpec:
         return mount
 
     spec = replace(spec, mounts=tuple(map(classify, spec.mounts)))
-    return spec if written_volumes(spec) else without_overlap(spec)
+    return spec if written_volumes(spec) or unwritten_mounts(spec) else without_overlap(spec)
 
 
 def _check_placement(state: ClusterState, fleet: NodeTable, spec: ServiceSpec) -> None:

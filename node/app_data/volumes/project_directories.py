@@ -20,9 +20,12 @@ from consensus.state.queries.volumes.groups import is_inside
 from consensus.state.records.volumes import VolumeRecord
 from node.app_data.volumes.bind_path_inspection import Findings
 from node.runtime.bind_source_inspection import PathInfo
+from node.runtime.volume_identity import Fingerprint
 from orca.errors import ConflictError
 from orca.model.ids import ProjectName
+from orca.model.sources.bundle_labels import bundle_labels
 from orca.model.sources.directories import DirectoriesRequest, ProjectDirectory, RelativeDirectory
+from orca.model.spec.service import MountSpec, ServiceSpec
 from orca.model.volumes.storage import volumes_of
 
 
@@ -56,13 +59,24 @@ class DirectoryFinder:
             path = self._path_of(directory)
             records = self._records_in(path)
             has_had_data = any(record.homes or any(one.fingerprint for one in record.locations) for record in records)
+            deployed = list(self._deployed_mounts(directory))
+            on_host = [(spec, mount) for spec, mount in deployed if mount.content is None and mount.source == path]
+            labelled = [mount for spec, mount in on_host if mount.target in bundle_labels(spec)]
+            is_unwritten = any(not mount.is_data for mount in labelled)
+            is_missing = not (has_had_data or is_unwritten or self._seen(path).exists)
+            fingerprints = (paths[path].fingerprint for paths in findings.values() if path in paths)
             found.append(
                 ProjectDirectory(
                     path=path,
-                    is_new=path == self._own_path(directory) and not has_had_data and not self._seen(path).exists,
+                    is_new=path == self._own_path(directory) and is_missing,
                     is_mounted=path in self._mounted_paths(directory),
                     is_local=path == directory.local and self._has_checkout(),
                     seed=next((record.seed for record in records if record.seed), ""),
+                    is_data=bool(records) or any(mount.is_data for _, mount in on_host),
+                    is_shipped=any(mount.content is not None for _, mount in deployed),
+                    has_bundle=bool(labelled),
+                    is_live=bool(labelled) and all(mount.read_only and mount.is_data for mount in labelled),
+                    inodes=tuple(Fingerprint.parse(text).inode for text in fingerprints if text),
                 )
             )
         return tuple(found)
@@ -87,6 +101,13 @@ class DirectoryFinder:
     def _own_path(self, directory: RelativeDirectory) -> str:
         parts = ["_parent" if part == ".." else part for part in directory.relative.split("/")]
         return posixpath.normpath("/".join((self.root, self.project, *parts)))
+
+    def _deployed_mounts(self, directory: RelativeDirectory) -> Iterator[tuple[ServiceSpec, MountSpec]]:
+        """Yield what the deployed services have at the targets of `directory`."""
+        for asked in directory.mounts:
+            record = self.state.services.get(asked.service)
+            if record is not None and record.spec.project == self.project:
+                yield from ((record.spec, mount) for mount in record.spec.mounts if mount.target == asked.target)
 
     def _mounted_paths(self, directory: RelativeDirectory) -> set[str]:
         """Return where the deployed services have the directory, judging by their mounts at the same targets."""

@@ -77,4 +77,5 @@ class SourceEndpoints:
         if call.caller.projects:  # it may not learn which paths a host has
             directories = tuple(replace(directory, local="") for directory in request.directories)
             request = DirectoriesRequest(directories=directories)
-        return await self.storage.find_directories(ProjectName(call.path["project"]), request)
+        reply = await self.storage.find_directories(ProjectName(call.path["project"]), request)
+        return replace(reply, allows_host_files=reply.allows_host_files and not call.caller.projects)

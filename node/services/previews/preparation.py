@@ -18,6 +18,8 @@ from orca.model.deploys.requests import DeployRequest
 from orca.model.failover.views import HISTORY_SETTING
 from orca.model.ids import ProjectName, display_name, service_id
 from orca.model.previews import Allowance, CopyRequest
+from orca.model.sources.bundle_labels import bundle_labels, with_bundle_labels, with_private_copies
+from orca.model.sources.sent_files import files_labels
 from orca.model.spec.connectivity import definition_of, network_of, options_of
 from orca.model.spec.job_derivation import is_run
 from orca.model.spec.service import ContainerImage, MountKind, ServiceSpec, WasmModule
@@ -51,6 +53,9 @@ def prepare_deploy(state: ClusterState, request: DeployRequest, now_ms: WallMs) 
     specs = list(request.specs)
     warnings: list[str] = []
     for project, preview in previews.items():
+        for index, given in enumerate(specs):
+            if given.project == project:
+                specs[index] = _with_own_files(state, given)
         names = _volume_names(state, preview, [spec for spec in specs if spec.project == project])
         for index, given in enumerate(specs):
             if given.project == project:
@@ -69,6 +74,17 @@ def prepare_deploy(state: ClusterState, request: DeployRequest, now_ms: WallMs) 
     confined_ids = {spec.id for spec in specs if spec.project in previews}
     host_binds = {service: binds for service, binds in request.host_binds.items() if service not in confined_ids}
     return PreparedDeploy(replace(request, specs=tuple(specs), host_binds=host_binds), entry, tuple(warnings))
+
+
+def _with_own_files(state: ClusterState, spec: ServiceSpec) -> ServiceSpec:
+    """Give `spec` bundles for its host files. It keeps the writable ones that it has, if this deploy lacks them."""
+    record = state.services.get(spec.id)
+    deployed = () if record is None else record.spec.mounts
+    bundles = {mount.target: mount.content for mount in deployed if mount.content and not mount.read_only}
+    binds = {volume.mount.target for volume in volumes_of(spec) if volume.path} - files_labels(spec).keys()
+    kept = {target: bundle for target, bundle in bundles.items() if target in binds}
+    labelled = with_bundle_labels(spec, kept | bundle_labels(spec))
+    return with_private_copies(labelled)
 
 
 def _beside_host_files(state: ClusterState, spec: ServiceSpec, preview: PreviewRecord) -> ServiceSpec:

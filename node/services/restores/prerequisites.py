@@ -8,6 +8,7 @@ import trio
 from node.services.restores.release_choice import KEEP_RELEASE
 from orca.errors import ConflictError, NotAvailableError
 from orca.model.ids import BlobDigest, display_name
+from orca.model.sources.bundle_labels import unwritten_mounts
 from orca.model.spec.service import MountKind, ServiceSpec, blobs_of
 from orca.model.volumes.storage import volumes_of
 
@@ -63,5 +64,6 @@ class Prerequisites:
 def _needed_paths(spec: ServiceSpec, restored: Collection[str]) -> list[str]:
     """Return the host paths that `spec` cannot do without. Docker would put an empty directory in a file's place."""
     targets = {volume.mount.target for volume in volumes_of(spec) if volume.id in restored}
+    targets.update(mount.target for mount in unwritten_mounts(spec))  # each node gets these from the revision
     binds = (mount for mount in spec.mounts if mount.kind is MountKind.BIND and mount.content is None)
     return [mount.source for mount in binds if (mount.read_only or mount.must_exist) and mount.target not in targets]

@@ -31,6 +31,7 @@ from orca.errors import NotAvailableError, NotFoundError, OrcaError
 from orca.model.backups.views import SINGLE_FILE_NAME
 from orca.model.ids import AllocationId, ServiceId, SpecRevision
 from orca.model.images.pins import image_of, pin_of
+from orca.model.sources.bundle_labels import bundle_labels, with_bundle_labels, with_private_copies
 from orca.model.spec.service import ContainerImage, MountKind, MountSpec, ServiceSpec, blobs_of
 from orca.model.volumes.storage import volumes_of
 
@@ -188,6 +189,10 @@ class Trials:
 
     async def _mounts(self, spec: ServiceSpec, slot: int, scratch: dict[str, str]) -> list[MountSpec]:
         """Of the host's paths only single read-only files stay: a directory may hold a socket, or real data."""
+        restored = {volume.mount.target for volume in volumes_of(spec, slot) if volume.id in scratch}
+        bundles = {target: bundle for target, bundle in bundle_labels(spec).items() if target not in restored}
+        spec = with_private_copies(with_bundle_labels(spec, bundles))
+
         mounts = [one for one in spec.mounts if one.kind is MountKind.TMPFS]
         for volume in volumes_of(spec, slot):
             mount = volume.mount
@@ -203,7 +208,7 @@ class Trials:
             if mount.content is not None:
                 destination = self._root / _ID / f"mount-{index}"
                 await trio.to_thread.run_sync(unpack_bundle, self._context.blobs.path(mount.content), destination)
-                mounts.append(replace(mount, source=str(destination), content=None, read_only=True))
+                mounts.append(replace(mount, source=str(destination), content=None))
         return mounts
 
 

@@ -10,9 +10,10 @@ from msgspec.structs import replace
 
 from orca.cli.services.checkouts import checkout_at
 from orca.cli.services.deploy_variables import StoredVariables
-from orca.cli.services.service_files import FileOptions, LoadedInput, fence_of, load_input
+from orca.cli.services.service_files import FileOptions, LoadedInput, fence_of, load_input, with_shipped_binds
 from orca.cli.services.unstored_variables import check_nothing_is_reset
 from orca.client import NodeClient
+from orca.commands.bind_choice import BindChooser
 from orca.commands.deploy import DeployInput
 from orca.commands.project_directories import LocalSources, Upload, with_project_directories
 from orca.errors import ConflictError, InvalidSpecError, OrcaError
@@ -41,15 +42,22 @@ async def load_for_cluster(
     checkouts = cache(partial(checkout_at, tracked=in_checkout))
     compose = replace(options.compose, stored_of=stored.of, checkout_at=checkouts)
     options = replace(options, compose=compose)
-    loaded = await _load_as_deployed(client, paths, options)
+    unshipped = await _load_as_deployed(client, paths, options)
+
+    fence = fence_of(paths, options)
+    service_files = () if options.is_foreign else unshipped.service_files
+    tracked = TrackedFiles(fence) if options.is_foreign else in_checkout
+    is_new_preview = upload is not None and upload.data_from is not None
+    chooser = BindChooser(unshipped.given.specs, service_files, tracked, is_new_preview, is_adoption=upload is None)
+    choice = await chooser.choose(client, unshipped.binds)
+    loaded = await _in_thread(with_shipped_binds, unshipped, choice, fence)
+
     given = stored.complete(loaded)
     env_files = {Path(posixpath.normpath(f"{own.base}/{key}")) for _, own in loaded.variables for key in own.defined}
     if given.builds and not options.is_foreign:  # a commit has only tracked files
         given = await _in_thread(_without_env_files, given, in_checkout, env_files)
     if upload is not None:
-        service_files = () if options.is_foreign else loaded.service_files
-        tracked = TrackedFiles(fence_of(paths, options)) if options.is_foreign else in_checkout
-        sources = LocalSources(service_files, tracked, env_files)
+        sources = LocalSources(service_files, tracked, env_files, choice)
         given = await with_project_directories(client, given, loaded.binds, sources, upload)
 
     async def load_with(variables: Mapping[str, str]) -> LoadedInput:
@@ -57,8 +65,8 @@ async def load_for_cluster(
 
     if options.is_foreign and options.project is not None:
         from_git = stored.replies[options.project].from_git
-        await check_nothing_is_reset(client, options.project, from_git, loaded, given.specs, load_with)
-    return await _with_kept_services(client, replace(loaded, given=given), options, fence_of(paths, options))
+        await check_nothing_is_reset(client, options.project, from_git, unshipped, given.specs, load_with)
+    return await _with_kept_services(client, replace(loaded, given=given), options, fence)
 
 
 def _without_env_files(given: DeployInput, tracked: TrackedFiles, env_files: Collection[Path]) -> DeployInput:

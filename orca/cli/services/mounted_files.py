@@ -14,6 +14,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from orca.commands.bind_choice import BindChoice
 from orca.commands.deploy import DeployInput
 from orca.model.ids import BlobDigest
 from orca.model.sources.variables import RememberedFile
@@ -29,11 +30,11 @@ _LITTER: Final = frozenset({b".git", b".DS_Store", b"__pycache__"})
 """These differ in every checkout, and no service needs them."""
 
 
-def remembered_bundles(loaded: Iterable[LoadedFile], fence: Path | None) -> dict[str, bytes]:
+def remembered_bundles(loaded: Iterable[LoadedFile], fence: Path | None, choice: BindChoice) -> dict[str, bytes]:
     """Return a bundle for each mounted path that is not here, and whose file the project remembers."""
     bundles = {}
-    for bind, sources, key in _config_binds(loaded):
-        if key in sources.stored.contents and not _is_here(bind.mount.source, fence):
+    for bind, sources, key in _binds_with_keys(loaded):
+        if choice.may_ship(bind) and key in sources.stored.contents and not _is_here(bind.mount.source, fence):
             bundles[bind.mount.source] = encode_bundle([_borrow(sources, key, ())])
     return bundles
 
@@ -43,7 +44,7 @@ def with_remembered_files(loaded: Iterable[LoadedFile], given: DeployInput, fenc
     shipped = {(spec.id, mount.target): mount.content for spec in given.specs for mount in spec.mounts}
     blobs, warnings = dict(given.blobs), list(given.warnings)
     digests: dict[tuple[int, str], BlobDigest] = {}  # many services may mount one path
-    for bind, sources, key in _config_binds(loaded):
+    for bind, sources, key in _binds_with_keys(loaded):
         place, origin = (bind.service, bind.mount.target), (id(sources), key)
         digest = shipped.get(place)
         if digest is None or not _is_here(bind.mount.source, fence):
@@ -126,14 +127,13 @@ def _borrow(sources: VariableSources, key: str, path: tuple[bytes, ...]) -> Bund
     return BundleEntry(path=path, kind=EntryKind.FILE, mode=file.mode, owner=file.owner, content=file.content)
 
 
-def _config_binds(loaded: Iterable[LoadedFile]) -> Iterator[tuple[RelativeBind, VariableSources, str]]:
-    """Yield the binds that may be shipped, each with its project's sources and its key there."""
+def _binds_with_keys(loaded: Iterable[LoadedFile]) -> Iterator[tuple[RelativeBind, VariableSources, str]]:
+    """Yield the relative binds, each with its project's sources and its key there."""
     for file in loaded:
         if file.variables is None:
             continue
         for bind in file.relative_binds:
-            if bind.mount.read_only or bind.is_config_file():
-                yield bind, file.variables, posixpath.relpath(bind.mount.source, file.variables.base)
+            yield bind, file.variables, posixpath.relpath(bind.mount.source, file.variables.base)
 
 
 def _is_here(path: str, fence: Path | None) -> bool:

@@ -9,6 +9,7 @@ from typing import Final
 import msgspec
 
 from orca.cli.services.mounted_files import remembered_bundles, with_remembered_files
+from orca.commands.bind_choice import BindChoice
 from orca.commands.config_bundles import check_sources, ship_config
 from orca.commands.deploy import DeployInput, join_inputs
 from orca.errors import InvalidRequestError, InvalidSpecError, Problem
@@ -54,6 +55,7 @@ class LoadedInput(msgspec.Struct, frozen=True, kw_only=True):
     """What to deploy, the Compose projects among it, and the files and services that were passed over.
 
     `binds` are the mounts with relative paths, and `service_files` the absolute paths of the files that have them.
+    `files` are as they were read.
     """
 
     given: DeployInput
@@ -63,6 +65,7 @@ class LoadedInput(msgspec.Struct, frozen=True, kw_only=True):
     binds: tuple[RelativeBind, ...] = ()
     service_files: tuple[str, ...] = ()
     variables: tuple[tuple[ProjectName, VariableSources], ...] = ()
+    files: tuple[LoadedFile, ...] = ()
 
 
 def read_environment(env_files: Sequence[str], environ: Mapping[str, str]) -> dict[str, str]:
@@ -74,12 +77,19 @@ def read_environment(env_files: Sequence[str], environ: Mapping[str, str]) -> di
 
 
 def load_files(paths: Sequence[str], options: FileOptions, existing: Sequence[ServiceSpec] = ()) -> DeployInput:
-    """Return the deploy of `load_input`."""
-    return load_input(paths, options, existing).given
+    """Return the deploy of `load_input`, with its read-only binds shipped."""
+    return with_shipped_binds(load_input(paths, options, existing), BindChoice(), fence_of(paths, options)).given
+
+
+def with_shipped_binds(loaded: LoadedInput, choice: BindChoice, fence: Path | None) -> LoadedInput:
+    """Return `loaded` with bundles for its relative binds. Raises InvalidRequestError."""
+    remembered = remembered_bundles(loaded.files, fence, choice)
+    given = ship_config(loaded.given, loaded.binds, choice, checkout=fence, remembered=remembered)
+    return msgspec.structs.replace(loaded, given=with_remembered_files(loaded.files, given, fence))
 
 
 def load_input(paths: Sequence[str], options: FileOptions, existing: Sequence[ServiceSpec] = ()) -> LoadedInput:
-    """Load `paths` and `options.compose_files` as a single deploy; `-` is stdin.
+    """Load `paths` and `options.compose_files` as a single deploy; `-` is stdin. No bind is shipped yet.
 
     Services may depend on services in the other files and in `existing`. Raises InvalidSpecError with the problems of
     all files, or NotFoundError for a missing path.
@@ -136,9 +146,9 @@ def _combine(loaded: Mapping[tuple[str, ...], LoadedFile], *, checkout: Path | N
     given = msgspec.structs.replace(given, warnings=warnings)
     binds = [bind for one in loaded.values() for bind in one.relative_binds]
     check_sources(given.specs, [path for one in loaded.values() for path in one.sources])
-    given = ship_config(given, binds, checkout=checkout, remembered=remembered_bundles(loaded.values(), checkout))
     return LoadedInput(
-        given=with_remembered_files(loaded.values(), given, checkout),
+        given=given,
+        files=tuple(loaded.values()),
         projects=tuple(dict.fromkeys(one.names for one in loaded.values() if one.names is not None)),
         unread=tuple(dict.fromkeys(file for found in unread.values() for file in found)),
         disabled=frozenset(service for one in loaded.values() for service in one.disabled),

@@ -49,6 +49,9 @@ class ProjectDirectory(msgspec.Struct, frozen=True, kw_only=True):
 
     `is_local` means that it is the client's own. `seed` is the digest of the files that it started with, if known.
     `sent` has the tracked files that it got last, for each path in it that is mounted.
+
+    It `is_data` if the project has a volume there. Of the deployed mounts, one `is_shipped` or `has_bundle` label,
+    and if all of those are read-only, it `is_live`. `inodes` are the numbers that the path has on the nodes.
     """
 
     path: str
@@ -57,17 +60,24 @@ class ProjectDirectory(msgspec.Struct, frozen=True, kw_only=True):
     is_local: bool = False
     seed: str = ""
     sent: dict[str, SentBlob] = {}
+    is_data: bool = False
+    is_shipped: bool = False
+    has_bundle: bool = False
+    is_live: bool = False
+    inodes: tuple[int, ...] = ()
 
 
 class DirectoriesReply(msgspec.Struct, frozen=True, kw_only=True):
     """The directories in the order of the request. A preview has volumes in their place.
 
-    A cluster `updates_files` once all of its nodes can keep tracked files up to date.
+    A cluster `updates_files` once all of its nodes can keep tracked files up to date. It `allows_host_files` if
+    they also know bundle labels, and the caller may mount host paths.
     """
 
     directories: tuple[ProjectDirectory, ...]
     is_preview: bool = False
     updates_files: bool = False
+    allows_host_files: bool = False
 
 
 class Permissions(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):

@@ -13,6 +13,7 @@ import msgspec
 from msgspec.structs import replace
 
 from orca.model.ids import BlobDigest
+from orca.model.sources.directories import Permissions
 from orca.model.spec.service import FILES_LABEL, FOUND_IN_PLACE, ServiceSpec
 
 MANIFEST_MEMBER: Final = "manifest"
@@ -33,12 +34,14 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True):
     """The `files` by their path in the directory. A mount of a single file has it under the empty path.
 
     `released` files were sent earlier and are no longer tracked, but stay on the server. Of the modes in a manifest
-    that `is_from_git`, only the permission to execute counts, because git knows no other.
+    that `is_from_git`, only the permission to execute counts, because git knows no other. A single file is
+    created with the `first_permissions`, which are those that the project's first deploy of it found.
     """
 
     files: dict[bytes, SentFile] = {}
     released: tuple[bytes, ...] = ()
     is_from_git: bool = False
+    first_permissions: Permissions | None = None
 
     def below(self, directory: bytes) -> Manifest:
         """Return the manifest of a `directory` or file in this one."""

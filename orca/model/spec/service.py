@@ -34,6 +34,9 @@ FILES_LABEL = "orca.files:"
 """With the target of a mount, this names the label for its tracked files; see `orca.model.sources.sent_files`."""
 FOUND_IN_PLACE = " found"
 """Follows the digest in such a label if the replicas already ran with those files."""
+BUNDLE_LABEL = "orca.bundle:"
+"""With the target of a mount, this names the label for its bundle; see `orca.model.sources.bundle_labels`."""
+NO_BUNDLE = "none"
 
 
 class RuntimeKind(enum.Enum):
@@ -551,6 +554,8 @@ def blobs_of(spec: ServiceSpec) -> tuple[BlobDigest, ...]:
     files += tuple(mount.content for mount in spec.mounts if mount.content is not None)
     sent = (value for name, value in spec.labels.items() if name.startswith(FILES_LABEL))
     files += tuple(BlobDigest(value.removesuffix(FOUND_IN_PLACE)) for value in sent)
+    bundles = (value for name, value in spec.labels.items() if name.startswith(BUNDLE_LABEL))
+    files += tuple(BlobDigest(value) for value in bundles if value != NO_BUNDLE)
     return (spec.source.module, *files) if isinstance(spec.source, WasmModule) else files
 
 

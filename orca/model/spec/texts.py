@@ -6,7 +6,7 @@ from typing import Any, Final, NamedTuple, cast
 import msgspec
 
 from orca.model.spec.job_derivation import DEPLOY_JOB, EVENT_VARIABLE, ONE_OFF, SCHEDULED
-from orca.model.spec.service import FILES_LABEL, ServiceSpec
+from orca.model.spec.service import BUNDLE_LABEL, FILES_LABEL, ServiceSpec
 
 _Tree = dict[str, "_Tree"]
 
@@ -79,7 +79,7 @@ def _replace_in[PartT, Part](
 
 
 def _is_generated(key: str) -> bool:
-    return key in _GENERATED_KEYS or key.startswith(FILES_LABEL)
+    return key in _GENERATED_KEYS or key.startswith((FILES_LABEL, BUNDLE_LABEL))
 
 
 def _replace_value(value: Any, tree: _Tree, path: str, change: Callable[[TextField], tuple[str, ...]]) -> Any:

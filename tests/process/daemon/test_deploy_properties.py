@@ -30,14 +30,13 @@ from tests.support.deploy_rules import (
 from tests.support.images import WEB_IMAGE
 from tests.support.waiting import until
 
-VARIED_SEED = 2994
-"""Its steps reach most of the rules. After a change to the steps, choose one that does again."""
-SEEDS = (VARIED_SEED, *range(int(os.environ.get("ORCA_DEPLOY_SEEDS", "0"))))
-STEPS = 50
+FURTHER_SEEDS = range(int(os.environ.get("ORCA_DEPLOY_SEEDS", "0")))
 
 PAGES = (f"{BIND}index", f"{BIND}about", f"{BIND}blog/post")
 UPLOAD = f"{BIND}upload"
 DEVELOPMENT_DATABASE = f"{BIND}dev.db"
+COMPANIONS = ("-wal", ".journal", "_redo.1")
+LEFTOVERS = ("~", "c")
 UNTRACKED = (DOT_ENV, OVERRIDE, KEY, DEVELOPMENT_DATABASE)
 
 TEMPLATES = {
@@ -73,6 +72,8 @@ path=${{QUERY_STRING#*=}}
 case $QUERY_STRING in
     loaded) cat /tmp/loaded ;;
     replica) cat /proc/sys/kernel/hostname /proc/1/stat | cut -d ' ' -f 1,22 ;;
+    hold=*) sleep 9999 3>> "$path" < /dev/null > /dev/null 2>&1 & ;;
+    holders) ls -l /proc/[0-9]*/fd/3 2> /dev/null ;;
     delete=*) rm "$path" ;;
     write=*) mkdir -p "${{path%/*}}" && echo "${{path#*:}}" > "${{path%:*}}" ;;
     *)
@@ -87,6 +88,7 @@ esac
 REFUSALS = {
     Outcome.NEEDS_CONSENT: "needs your consent",
     Outcome.CONFLICT: "changed both on the server and in this deploy",
+    Outcome.IN_USE: "the app uses as its data",
     Outcome.NO_EARLIER_RELEASE: "no earlier deploy|nothing left to undo",
 }
 FILE_OPTIONS = {None: (), True: ("-f", COMPOSE, "-f", PRODUCTION), False: ("--forget", "file")}
@@ -113,9 +115,13 @@ class State:
 class Team:
     """Two developers and their app. Each step acts on both the real project and the model, and compares them."""
 
+    VARIED_SEED = 2439
+    """Its steps reach most of the rules. After a change to the steps, choose one that does again."""
+    STEPS = 50
+
     def __init__(self, node, directory, seed):
         self.node = node
-        self.name = f"shop-{seed}"
+        self.name = f"{type(self).__name__.lower()}-{seed}"
         self.rng = random.Random(seed)
         self.model = Project()
         self.steps = []
@@ -139,7 +145,15 @@ class Team:
         self.deploy_with(ann, is_production=self.rng.random() < 0.6, has_consent=True)
 
     def take_step(self):
-        weights = {
+        weights = self.weights()
+        [step] = self.rng.choices(list(weights), list(weights.values()))
+        step(self.choose_checkout())
+
+    def choose_checkout(self):
+        return self.rng.choice((self.ann, self.ann, self.bob))
+
+    def weights(self):
+        return {
             self.edit_tracked: 5,
             self.edit_untracked: 3,
             self.commit: 3,
@@ -149,10 +163,9 @@ class Team:
             self.push: 3,
             self.roll_back: 2,
             self.let_app_write: 2,
+            self.let_app_use_a_file: 2,
             self.resolve_conflicts: 1,
         }
-        [step] = self.rng.choices(list(weights), list(weights.values()))
-        step(self.rng.choice((self.ann, self.ann, self.bob)))
 
     # ------------------------------------------------------------------ steps in a checkout
 
@@ -258,14 +271,34 @@ class Team:
         path = self.rng.choice((*PAGES, UPLOAD))
         if path in self.model.server and self.rng.random() < 0.25:
             self.steps.append(f"the app deletes {path}")
-            del self.model.server[path]
+            self.model.write(path, None)
             self.ask_app(f"delete={path}")
         else:
-            word = self.new_word()
-            self.steps.append(f"the app writes {word} to {path}")
-            self.model.server[path] = word
-            self.ask_app(f"write={path}:{word}")
+            self.write_on_server(path)
         self.check_app()
+
+    def let_app_use_a_file(self, _checkout):
+        """None of this changes the bytes of the file."""
+        path = self.rng.choice(PAGES)
+        if path not in self.model.server:
+            return
+        suffix = self.rng.choice((None, None, None, *COMPANIONS, *LEFTOVERS))
+        if suffix is None:
+            self.steps.append(f"the app opens {path} for writing")
+            self.model.held.add(path)
+            self.ask_app(f"hold={path}")
+            until(lambda: f"/{path}\n" in self.ask_app("holders"), "the app has the file open")
+        else:
+            self.write_on_server(path + suffix)
+        if suffix in COMPANIONS:
+            self.model.accompanied.add(path)
+        self.check_app()
+
+    def write_on_server(self, path):
+        word = self.new_word()
+        self.steps.append(f"the app writes {word} to {path}")
+        self.model.write(path, word)
+        self.ask_app(f"write={path}:{word}")
 
     def release(self, step, predict, run):
         """Take a step that the rule may refuse. `run` returns its exit code and output."""
@@ -286,6 +319,8 @@ class Team:
             assert re.search(REFUSALS[outcome], output), output
             assert self.state() == state_before
 
+        if state_before is not None and self.ask_app("replica") != state_before.replica:
+            self.model.held.clear()
         self.check_app()
         assert self.remembered_words() == self.model.latest.remembered
         if outcome is Outcome.DONE and self.model.server != bind_before:
@@ -326,17 +361,52 @@ class Team:
         return self.node.through_proxy(f"/cgi-bin/app?{query}", host=f"{domain}.{self.name}.test")
 
 
+class TeamOfOne(Team):
+    """The bind is a folder outside git, to which the checkout has a link. No commit has its files."""
+
+    VARIED_SEED = 1760
+    STEPS = 15
+
+    def set_up(self):
+        super().set_up()
+        self.write(self.ann, DEVELOPMENT_DATABASE, None)
+        self.move_bind_out_of_git()
+        self.model.is_bind_in_git = False
+        for _ in range(2):  # so that no rollback returns to the files from git
+            self.write(self.ann, PAGES[0], self.new_word())
+            self.deploy_with(self.ann, is_production=None, has_consent=True)
+
+    def move_bind_out_of_git(self):
+        bind = self.ann.repository.path / BIND
+        bind.symlink_to(bind.rename(bind.parent.with_name("folder")))
+
+    def choose_checkout(self):
+        return self.ann
+
+    def weights(self):
+        return {
+            self.edit_tracked: 6,
+            self.deploy: 6,
+            self.roll_back: 1,
+            self.let_app_write: 1,
+            self.let_app_use_a_file: 2,
+            self.resolve_conflicts: 1,
+        }
+
+
 def words_in(report):
     pairs = (entry.split(":") for entry in report.split())
     return {path: word for path, word in pairs if word}
 
 
-@pytest.mark.parametrize("seed", SEEDS)
-def test_project_runs_what_the_rule_says_or_the_step_changes_nothing(node, tmp_path, request, seed):
-    team = Team(node, tmp_path, seed)
+@pytest.mark.parametrize(
+    ("kind", "seed"), [(kind, seed) for kind in (Team, TeamOfOne) for seed in (kind.VARIED_SEED, *FURTHER_SEEDS)]
+)
+def test_project_runs_what_the_rule_says_or_the_step_changes_nothing(node, tmp_path, request, kind, seed):
+    team = kind(node, tmp_path, seed)
     try:
         team.set_up()
-        for _ in range(STEPS):
+        for _ in range(kind.STEPS):
             team.take_step()
     except Exception as error:
         error.add_note("\n".join((f"The steps of seed {seed}:", *team.steps)))

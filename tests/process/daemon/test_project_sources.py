@@ -257,7 +257,6 @@ def test_push_starts_a_directory_with_its_files_and_never_overwrites_them(projec
         "/data": root / project.name / "data",
         "/acme.json": root / project.name / "acme.json",
     }
-    assert paths["/acme.json"].is_file()
     assert (paths["/keys"] / "run").stat().st_mode & stat.S_IXUSR
     assert stat.S_IMODE(root.stat().st_mode) == 0o700
 
@@ -276,7 +275,8 @@ def test_push_starts_a_directory_with_its_files_and_never_overwrites_them(projec
 
 def test_checkout_on_the_server_keeps_its_directory_and_its_saved_settings(project):
     mounts = '    volumes: ["./data:/data", "./settings.json:/app/settings.json"]\n'
-    project.repository.commit({"compose.yaml": SHOP + mounts, "settings.json": "{}", "data/.gitkeep": ""})
+    project.repository.commit({"compose.yaml": SHOP + mounts, "data/.gitkeep": ""})
+    project.repository.commit({".gitignore": "settings.json", "settings.json": "{}"})
     project.deploy()
     checkout = project.repository.path
     assert project.paths == {"/data": checkout / "data", "/app/settings.json": checkout / "settings.json"}

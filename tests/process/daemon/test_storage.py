@@ -5,6 +5,7 @@ import shutil
 
 import pytest
 
+from tests.process.daemon.repository import Repository
 from tests.support.images import WEB_IMAGE, docker, ensure_image
 from tests.support.waiting import until
 
@@ -134,7 +135,7 @@ def test_deleted_data_blocks_until_it_is_restored_or_abandoned(node, tmp_path, s
 def test_application_saves_its_settings_to_the_host(node, tmp_path):
     app = App(node, tmp_path, "settings", "./settings.yaml:/app/settings.yaml")
     (tmp_path / "settings.yaml").write_text("first")
-    assert "settings.yaml is writable" in app.deploy().err
+    app.deploy()
     app.run("echo saved > /app/settings.yaml")
     assert (tmp_path / "settings.yaml").read_text() == "saved\n"
     (tmp_path / "edited").write_text("edited")
@@ -145,16 +146,15 @@ def test_application_saves_its_settings_to_the_host(node, tmp_path):
 
 @pytest.mark.long
 def test_config_edit_rolls_out_and_back(node, tmp_path):
-    app = App(node, tmp_path, "config", "./app.conf:/app.conf", "./site:/site:ro")
-    (tmp_path / "site").mkdir()
+    checkout = Repository(tmp_path / "config")
+    app = App(node, checkout.path, "config", "./app.conf:/app.conf", "./site:/site:ro")
     for text in ("one", "two"):
-        (tmp_path / "app.conf").write_text(f"{text}\n")
-        (tmp_path / "site" / text).touch()
+        checkout.commit({"app.conf": f"{text}\n", f"site/{text}": ""})
         app.deploy()
     assert app.run("cat /app.conf; ls /site") == ["two", "one", "two"]
-    assert [one["handling"] for one in app.mounts()] == ["shipped", "shipped"]
+    assert [one["handling"] for one in app.mounts()] == ["unpinned", "shipped"]
     app.deploy()
     assert node.service(app.service)["revision"] == 2
-    shutil.rmtree(tmp_path / "site")
+    shutil.rmtree(checkout.path / "site")
     app.cli("rollback", app.service)
     assert app.run("cat /app.conf; ls /site") == ["one", "one"]

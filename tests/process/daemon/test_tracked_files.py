@@ -169,6 +169,41 @@ def test_conflict_that_appears_at_the_stop_brings_the_old_release_back(site):
     assert "./page (the server has ./page.journal beside it)" in site.deploy().err
 
 
+def test_single_writable_file_follows_git_and_is_data_once_it_is_written(site):
+    def handling():
+        return site.orca("plan", "-p", site.name, "--json").json()["services"][0]["mounts"][0]["handling"]
+
+    compose = f"services: {{web: {{image: '{WEB_IMAGE}', stop_grace_period: 0s, volumes: ['./page:/etc/app.conf']}}}}"
+    site.repository.commit({"compose.yaml": compose})
+    site.deploy().good()
+    site.repository.commit({"page": "two"})
+    site.push().good()
+    assert (site.read("web", "/etc/app.conf"), handling()) == ("two", "unpinned")
+
+    running = site.containers()
+    site.orca("exec", f"{site.name}/web", "--", "sh", "-c", "printf saved > /etc/app.conf").good()
+    until(lambda: handling() == "pinned", "the file counts as data")
+    site.deploy().good()
+    assert site.containers() == running
+
+    site.repository.commit({"page": "three"})
+    assert "changed both on the server and in this deploy: ./page" in site.push().rejected()
+    site.orca("rollback", f"{site.name}/web").good()
+    assert site.read("web", "/etc/app.conf") == "saved"
+
+
+def test_untracked_files_of_a_checkout_on_the_server_stay_live_also_after_a_push(site):
+    compose = f"services: {{web: {{image: '{WEB_IMAGE}', stop_grace_period: 0s, volumes: ['./certs:/certs:ro']}}}}"
+    site.repository.commit({"compose.yaml": compose, ".gitignore": "*.pem", "certs/.gitkeep": "", "certs/a.pem": "old"})
+    site.deploy().good()
+    site.repository.write({"certs/a.pem": "renewed"})
+    assert site.read("web", "/certs/a.pem") == "renewed"
+
+    site.push().good()
+    site.repository.write({"certs/a.pem": "renewed again"})
+    assert site.read("web", "/certs/a.pem") == "renewed again"
+
+
 def test_failed_job_leaves_the_serving_release_its_files(site):
     job = "    x-orca: {deploy: {before: [sh, /app/migrate.sh]}}\n"
     site.repository.commit({"compose.yaml": SITE + job, "migrate.sh": "true"})

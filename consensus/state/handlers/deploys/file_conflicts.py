@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from consensus.state.cluster import ClusterState
 from consensus.state.commands.volumes import ReportFileConflict
 from consensus.state.handlers.deploys.automatic_rollback import auto_rollback, settle_rollout
+from consensus.state.handlers.deploys.jobs import end_jobs
 from consensus.state.queries.services.releases import is_one_shot
 from consensus.state.records.services import ServiceRecord
 from orca.model.services.views import RolloutState
@@ -39,5 +40,7 @@ def _fail(state: ClusterState, record: ServiceRecord, message: str, at_ms: WallM
     # A migration of the new release must not run on the files of the old one.
     failed = replace(record, rollout=rollout, is_stopped=record.is_stopped or is_one_shot(record))
     state.services[record.id] = failed
+    if record.rollout.waits_for is not None:
+        end_jobs(state, failed)
     settle_rollout(state, failed, at_ms)
     return state.services[record.id]

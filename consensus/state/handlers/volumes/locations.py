@@ -14,10 +14,11 @@ from consensus.state.commands import (
     ReserveVolumes,
     VolumeCommand,
 )
-from consensus.state.commands.volumes import RecordVolumeBackup, ReportFileConflict
+from consensus.state.commands.volumes import KeepWrittenFile, RecordVolumeBackup, ReportFileConflict
 from consensus.state.handlers.deploys.file_conflicts import undo_deploy
 from consensus.state.handlers.deploys.revisions import base_of, new_rollout
 from consensus.state.handlers.results_and_validation import NOTHING, CommandRejected, HandlerResult, touch_plans
+from consensus.state.handlers.volumes.written_files import keep_written_file
 from consensus.state.queries.ingress.open_ports import set_open_ports
 from consensus.state.queries.replicated_data.lookup import transfer_conflict
 from consensus.state.queries.volume_transfers import active_moves, barred_nodes, file_standbys_of
@@ -41,20 +42,15 @@ def apply_volume(state: ClusterState, at: StateRevision, command: VolumeCommand)
     """Apply a command about volumes."""
     match command:
         case ReserveVolumes():
-            for one in command.reservations:
-                if conflict := relink_conflict(state, one.volume, one.path, one.engine_name):
-                    raise CommandRejected("conflict", conflict)
-            reserve_volumes(state, command.reservations)
-            for volume in sorted(command.seeds.keys() & state.volumes.keys()):
-                state.volumes[volume] = replace(state.volumes[volume], seed=command.seeds[volume])
-            for service, numbers in sorted(command.open_ports.items()):
-                set_open_ports(state, service, numbers)
+            _reserve(state, command)
         case ConfirmVolume():
             _confirm(state, command)
         case ReportMissingVolume():
             _report_missing(state, command)
         case ReportFileConflict():
             undo_deploy(state, command)
+        case KeepWrittenFile():
+            keep_written_file(state, command)
         case RecordVolumeBackup():
             if command.volume in state.volumes:
                 state.volumes[command.volume] = replace(state.volumes[command.volume], backup_at_ms=command.at_ms)
@@ -181,6 +177,17 @@ def reserve_volumes(state: ClusterState, reservations: Iterable[Reservation]) ->
             locations = {node: _new_location(state, node) for node in wanted.nodes if node in state.nodes}
             locations |= {one.node: one for one in record.locations if one.fingerprint}
             _store(state, replace(record, locations=tuple(locations.values())))
+
+
+def _reserve(state: ClusterState, command: ReserveVolumes) -> None:
+    for wanted in command.reservations:
+        if conflict := relink_conflict(state, wanted.volume, wanted.path, wanted.engine_name):
+            raise CommandRejected("conflict", conflict)
+    reserve_volumes(state, command.reservations)
+    for volume in sorted(command.seeds.keys() & state.volumes.keys()):
+        state.volumes[volume] = replace(state.volumes[volume], seed=command.seeds[volume])
+    for service, numbers in sorted(command.open_ports.items()):
+        set_open_ports(state, service, numbers)
 
 
 def _confirm(state: ClusterState, command: ConfirmVolume) -> None:

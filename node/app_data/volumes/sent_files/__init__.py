@@ -10,6 +10,7 @@ goes back and forth with the data through snapshots, takeovers and moves, and un
 across it. A directory without one, such as one from a backup, may have the files of any revision that is kept.
 
 - `layers` finds in the state which files are wanted where, and `changes` decides what to do with each file.
+- `written_files` lets a single writable file count as data only once an app writes to it.
 - `directory` reads and changes the files, and `marker` the marker.
 - `updater` runs an update before a replica starts, and when replicas that still run are wanted again after a failed
   deploy. It also tells `deploy_review` what an update would do, so that a deploy with a conflict changes nothing.

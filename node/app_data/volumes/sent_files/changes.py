@@ -5,6 +5,7 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from consensus.state.queries.volumes.groups import is_inside
+from orca.model.sources.directories import Permissions
 from orca.model.sources.sent_files import Manifest, SentFile, is_in
 
 
@@ -29,7 +30,7 @@ class Changes:
     """The steps of an update. `writes` and `modes` have the mode that each file gets.
 
     Both sides have changed the `conflicts`. The `kept` files are no longer wanted, but the server has changed them.
-    `replaced` are those of the `writes` that take the place of a file.
+    `replaced` are those of the `writes` that take the place of a file. A new single file gets the `permissions`.
     """
 
     writes: dict[bytes, SentFile] = field(default_factory=dict)
@@ -39,6 +40,7 @@ class Changes:
     kept: list[bytes] = field(default_factory=list)
     replaced: list[bytes] = field(default_factory=list)
     app_files: list[AppFile] = field(default_factory=list)
+    permissions: Permissions | None = None
 
     def leave_alone(self, app_files: Sequence[AppFile]) -> None:
         """Turn the steps that would touch `app_files` into conflicts."""
@@ -100,7 +102,7 @@ def plan_changes(
     The directory was last brought to one of `sent`, most likely to the last. A `mounted` file is never deleted, because
     its volume would count as lost.
     """
-    changes = Changes()
+    changes = Changes(permissions=wanted.first_permissions)
     for path, present in found.items():
         if path in wanted.files or path in mounted or not isinstance(present, SentFile):
             continue

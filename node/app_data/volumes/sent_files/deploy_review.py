@@ -20,6 +20,7 @@ from orca.errors import ConflictError, InvalidRequestError, NodeUnreachableError
 from orca.model.deploys.harm import Harm, HarmKind
 from orca.model.ids import NodeId, ProjectName, ServiceId, display_name
 from orca.model.services.views import RolloutState
+from orca.model.sources.bundle_labels import bundle_labels, with_bundle_labels
 from orca.model.sources.directories import Checkout, Permissions
 from orca.model.sources.sent_files import FilesLabel, decode_manifest, files_labels, with_files_labels
 from orca.model.spec.service import ServiceSpec
@@ -81,6 +82,9 @@ async def review_files(
     """Ask the nodes that have the directories of `specs`. Raises OrcaError, as for a conflict."""
     if state.schema < SchemaChange.SENT_FILES and (checkouts or any(map(files_labels, specs))):
         raise NotAvailableError(explain_unfinished_upgrade(state, SchemaChange.SENT_FILES))
+
+    if state.schema < SchemaChange.BUNDLE_LABELS and any(map(bundle_labels, specs)):
+        raise NotAvailableError(explain_unfinished_upgrade(state, SchemaChange.BUNDLE_LABELS))
 
     warnings: list[str] = []
     harms: list[Harm] = []
@@ -192,7 +196,9 @@ def _with_final_labels(
     record = state.services.get(spec.id)
     deployed = {} if record is None else places_of(state, record.spec)
     deployed_labels = {} if record is None else files_labels(record.spec)
+    deployed_bundles = {} if record is None else bundle_labels(record.spec)
     given = files_labels(spec)
+    bundles = bundle_labels(spec)
 
     labels: dict[str, FilesLabel] = {}
     for volume in volumes_of(spec):  # not `places_of`, because the state does not yet have a new preview
@@ -200,6 +206,8 @@ def _with_final_labels(
         is_same_place = target in deployed and place_of(deployed[target]) == place_of(volume)
         label = given.get(target)
         earlier = deployed_labels.get(target) if is_same_place else None
+        if is_same_place and target in deployed_bundles and (label is None or volume.mount.read_only):
+            bundles.setdefault(target, deployed_bundles[target])  # only another checkout has the files for a new one
         if label is None:
             # A deploy without a checkout, such as an edit of the spec, has no say in the files.
             label = None if (spec.id, target) in reviewed else earlier
@@ -209,7 +217,7 @@ def _with_final_labels(
             label = FilesLabel(label.blob, found_in_place=True)
         if label is not None:
             labels[target] = label
-    return with_files_labels(spec, labels)
+    return with_bundle_labels(with_files_labels(spec, labels), bundles)
 
 
 def _conflict_error(directory: _Directory, response: ReviewResponse, node: str) -> ConflictError:

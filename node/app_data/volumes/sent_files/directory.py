@@ -1,7 +1,8 @@
 """Inspect and change the tracked files of a directory. Blocks, and raises OSError.
 
 An app writes to the directory, perhaps at this very moment, so no link in it is followed. New contents are on disk
-before the first file changes, and each file is replaced by a rename.
+before the first file changes, and each file is replaced by a rename. Only a file that is mounted by itself is
+overwritten, because a replica that still runs would go on writing to the replaced one, where nobody finds it.
 """
 
 import errno
@@ -19,7 +20,7 @@ from node.runtime.volume_directory import sync_file_system
 from orca.host import safe_paths
 from orca.host.atomic_files import sync_directory
 from orca.host.safe_paths import Directory
-from orca.model.sources.directories import GIT_PLACEHOLDERS
+from orca.model.sources.directories import GIT_PLACEHOLDERS, Permissions
 from orca.model.sources.sent_files import SentFile
 
 _STAGING: Final = ".orca-incoming"
@@ -100,7 +101,7 @@ class SentDirectory:
                 for path in changes.deletions:
                     self._delete(path, mounted)
                 for number, path in enumerate(changes.writes):
-                    self._install(staging.pinned / str(number), path)
+                    self._install(staging.pinned / str(number), path, changes.permissions)
         finally:
             safe_paths.remove(staging_path)
 
@@ -125,7 +126,7 @@ class SentDirectory:
                     os.rmdir(self._full(directory).name, dir_fd=parent.descriptor)
                 directory = directory.rpartition(b"/")[0]
 
-    def _install(self, staged: Path, path: bytes) -> None:
+    def _install(self, staged: Path, path: bytes, permissions: Permissions | None) -> None:
         """Put `staged` at `path`, with the owner of the file that it replaces, or else of its directory."""
         full = self._full(path)
         with _make_directory(full.parent) as parent:
@@ -134,6 +135,12 @@ class SentDirectory:
                 _remove_empty_tree(full)
             replaced = self._require_unchanged(path, entry)
             _copy_owner(replaced or os.fstat(parent.descriptor), staged)
+            if not path and replaced is None and permissions is not None:
+                _set_first_permissions(staged, permissions)
+            # It cannot be opened if it is a program that runs, and then nothing writes to it either.
+            if not path and replaced is not None and stat.S_ISREG(replaced.st_mode) and _can_overwrite(full):
+                _overwrite(staged, full)
+                return
             try:
                 staged.rename(entry)
             except OSError as error:
@@ -170,6 +177,24 @@ def _stage(staged: Path, file: SentFile, open_content: OpenContent, *, is_synced
             os.fchmod(output.fileno(), file.mode)
             if is_synced:
                 os.fsync(output.fileno())
+
+
+def _set_first_permissions(staged: Path, permissions: Permissions) -> None:
+    """Whether it is executable is up to the release."""
+    mode = permissions.mode & 0o666
+    if staged.stat().st_mode & stat.S_IXUSR:
+        mode |= (mode & 0o444) >> 2
+    staged.chmod(mode)
+    if os.geteuid() == 0:
+        os.chown(staged, permissions.uid, permissions.gid)
+
+
+def _can_overwrite(path: Path) -> bool:
+    try:
+        with opened(path, os.O_WRONLY):
+            return True
+    except OSError:
+        return False
 
 
 def _overwrite(staged: Path, path: Path) -> None:

@@ -17,9 +17,16 @@ from msgspec.structs import replace
 from consensus.state.commands.volumes import ReportFileConflict
 from consensus.state.queries.volumes.groups import is_inside
 from consensus.state.records.volume_transfers import VolumeRef
-from node.app_data.volumes.sent_files.app_files import AppFileSearch
+from node.app_data.volumes.sent_files.app_files import AppFileSearch, is_open_for_writing
 from node.app_data.volumes.sent_files.archives import Archives
-from node.app_data.volumes.sent_files.changes import Changes, flatten, paths_to_inspect, plan_changes, relative_path
+from node.app_data.volumes.sent_files.changes import (
+    Changes,
+    flatten,
+    is_same_content,
+    paths_to_inspect,
+    plan_changes,
+    relative_path,
+)
 from node.app_data.volumes.sent_files.directory import SentDirectory, opened
 from node.app_data.volumes.sent_files.layers import (
     Claim,
@@ -41,7 +48,7 @@ from node.core.tasks.wakeup import Wakeup
 from orca.errors import ConflictError, NotAvailableError, OrcaError
 from orca.model.ids import AllocationId, BlobDigest, NodeId, ProjectName
 from orca.model.replicas.allocation import AllocationStatus, DesiredStatus, Phase
-from orca.model.sources.directories import Permissions, SentBlob
+from orca.model.sources.directories import ROOT_SUFFIX, Permissions, SentBlob
 from orca.model.sources.sent_files import Manifest, decode_manifest, encode_manifest, is_in
 from orca.model.spec.service import ServiceSpec
 from orca.timing.clock_rng_ids import Clock
@@ -92,6 +99,8 @@ class FileUpdater:
         self._locks = defaultdict[ProjectName, trio.Lock](trio.Lock)
         self._done: dict[str, tuple[Layer, ...]] = {}
         """What each directory was last brought to, which saves `run` from looking at every change of the state."""
+        self._unwritten: dict[str, tuple[int, ...]] = {}
+        """The status with which each single file was last found as it was sent, which saves reading it again."""
 
     async def before_start(self, spec: ServiceSpec) -> None:
         """Update the directories of a replica, whose volumes are in their places. Raises NotAvailableError."""
@@ -182,6 +191,24 @@ class FileUpdater:
                     sent[place.removeprefix(directory).lstrip("/")] = SentBlob(blob=blob, manifest=manifest)
         return sent
 
+    async def is_written(self, project: ProjectName, place: str) -> bool:
+        """Return whether the single file at `place` differs from what was sent, or is about to. Raises OrcaError."""
+        async with self._locks[project]:
+            stamp = await on_disk(_change_stamp, Path(place))
+            if stamp is None:
+                self._unwritten.pop(place, None)
+                return False
+            if await on_disk(lambda: is_open_for_writing(Path(place).resolve())):
+                return True
+            if self._unwritten.get(place) == stamp or (root := await self._find_root(project, place)) is None:
+                return False
+
+            present = await on_disk(SentDirectory(root.path).inspect, b"")
+            if not any(is_same_content(present, sent.files.get(b"")) for sent in await self._sent_versions(root)):
+                return True
+            self._unwritten[place] = stamp
+            return False
+
     async def note_seeded(self, place: str, blob: BlobDigest) -> None:
         """Record that the new directory `place` has started with the files of `blob`. Raises OrcaError."""
         await on_disk(self._archives.keep, place, {blob: await self._archives.manifest(blob)})
@@ -245,6 +272,8 @@ class FileUpdater:
     def _apply(self, root: _Root, directory: SentDirectory, changes: Changes, marker: Marker) -> None:
         """Make `changes`, which lead to `marker`. Blocks, and raises OSError."""
         blobs = [layer.blob for layer in marker.applied if layer.blob]
+        if not root.exists and (projects := _projects_directory(root)) is not None:
+            projects.mkdir(mode=0o700, parents=True, exist_ok=True)  # as for a seed, or every user could read the files
         if changes.writes or changes.modes or changes.deletions:
             # After a crash, the next update has to recognize the files of this one, also if it goes the other way.
             if root.markers and root.exists:
@@ -370,6 +399,12 @@ class FileUpdater:
         return _paired(layers, {blob: await self._archives.kept_manifest(marked, blob) for blob in blobs})
 
 
+def _projects_directory(root: _Root) -> Path | None:
+    """Return Orca's own place for the directories of projects, if `root` is in it."""
+    own = (path for path in (root.path, *root.path.parents) if path.name == root.project)
+    return next((path.parent for path in own if path.parent.name.endswith(ROOT_SUFFIX)), None)
+
+
 def _paired(layers: Iterable[Layer], manifests: Mapping[BlobDigest, Manifest]) -> list[tuple[str, Manifest]]:
     return [(layer.place, manifests[layer.blob] if layer.blob else Manifest()) for layer in layers]
 
@@ -379,6 +414,14 @@ def _plan(root: _Root, directory: SentDirectory, sent: Sequence[Manifest], wante
     changes = plan_changes(sent, wanted, found, root.mounted)
     changes.leave_alone(AppFileSearch(root.path, sent).affected_by(changes))
     return changes
+
+
+def _change_stamp(path: Path) -> tuple[int, ...] | None:
+    try:
+        status = path.stat()
+    except FileNotFoundError:
+        return None
+    return status.st_ino, status.st_size, status.st_ctime_ns
 
 
 def _inside(paths: Iterable[bytes], directories: Sequence[bytes]) -> list[bytes]:

@@ -33,6 +33,7 @@ from node.runtime.docker.ownership import (
 from node.runtime.interface import Workload
 from orca.errors import InvalidRequestError
 from orca.model.ids import ClusterId, NodeId
+from orca.model.sources.bundle_labels import with_bundle_labels
 from orca.model.sources.sent_files import with_files_labels
 from orca.model.spec.connectivity import SERVICE_PREFIX, definition_of, network_of
 from orca.model.spec.service import ContainerImage, ServiceSpec
@@ -135,7 +136,7 @@ def create_body(
 
 
 def _labels(workload: Workload, networks: tuple[str, ...]) -> dict[str, str]:
-    spec = with_files_labels(workload.spec, {})
+    spec = with_bundle_labels(with_files_labels(workload.spec, {}), {})
     require_user_labels(spec.labels)
     definitions = [definition_of(spec, network) for network in docker_networks(spec).values()]
     return {

@@ -141,7 +141,7 @@ from consensus.state.commands.volume_transfers import (
     SetFileStandby,
     SwitchOwner,
 )
-from consensus.state.commands.volumes import RecordVolumeBackup, ReportFileConflict
+from consensus.state.commands.volumes import KeepWrittenFile, RecordVolumeBackup, ReportFileConflict
 from consensus.state.queries.previews.specs import confined
 from consensus.state.records.backup_repository import RepositorySettings, RepositoryStatus, RestoreProgress
 from consensus.state.records.nodes import TunnelEndpoint
@@ -674,6 +674,7 @@ OF_VOLUMES: list[Drawn] = [
         at_ms=TIMES,
     ),
     st.builds(RecordVolumeBackup, volume=VOLUMES, at_ms=TIMES),
+    st.builds(KeepWrittenFile, project=st.just("default"), path=st.just("/srv/a"), node=NODES, at_ms=TIMES),
     st.builds(
         ReportFileConflict, revisions=st.dictionaries(SERVICES, st.integers(1, 4)), message=st.just("x"), at_ms=TIMES
     ),

@@ -17,6 +17,7 @@ import trio
 from orca.cli.services.deploy_input import load_for_cluster
 from orca.cli.services.service_files import FileOptions
 from orca.errors import NotFoundError, PayloadTooLargeError
+from orca.model.sources.directories import DirectoriesReply, ProjectDirectory
 from orca.model.sources.variables import STORED_BYTES_MAX, Definition, ProjectVariables, VariablesReply
 from orca.specs.compose_options import ComposeOptions
 from tests.process.daemon.repository import Repository
@@ -59,6 +60,10 @@ class Cluster:
             secrets=tuple(self.secrets),
             secret_digests={name: hashlib.sha256(value).hexdigest() for name, value in self.secrets.items()},
         )
+
+    async def directories(self, _project, request):
+        places = (ProjectDirectory(path=f"/projects/{asked.relative}", is_new=True) for asked in request.directories)
+        return DirectoriesReply(directories=tuple(places), updates_files=True, allows_host_files=True)
 
     def deploy(self, checkout, *files, env_file="", name="", shell=None, yes=False, **options):
         """Return the texts of the harms."""
@@ -277,7 +282,7 @@ def test_untracked_override_is_remembered_and_that_of_a_colleague_needs_consent(
 
 NEEDS = """\
     extends: {file: base.local.yaml, service: base}
-    volumes: ["./.env:/app/.env:ro", "./app.local.conf:/etc/app.conf", "../key.pem:/key.pem:ro"]
+    volumes: ["./.env:/app/.env:ro", "./app.local.conf:/etc/app.conf:ro", "../key.pem:/key.pem:ro"]
     configs: [site]
     secrets: [db]
 include: [more.local.yaml]

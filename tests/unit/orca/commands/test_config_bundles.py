@@ -27,7 +27,7 @@ def load(directory, *volumes, is_foreign=False):
 @pytest.mark.parametrize(
     ("volume", "is_shipped"),
     [
-        ("./nginx.conf:/nginx.conf", True),
+        ("./nginx.conf:/etc/nginx.conf", False),
         ("./html:/html:ro", True),
         ("./app.db:/app.db:ro,z", True),
         ("{type: bind, source: html, target: /html, read_only: true}", True),
@@ -41,7 +41,7 @@ def load(directory, *volumes, is_foreign=False):
         ("/etc/hosts:/hosts:ro", False),
     ],
 )
-def test_config_is_shipped_and_data_is_not(tmp_path, volume, is_shipped):
+def test_only_a_read_only_bind_is_shipped(tmp_path, volume, is_shipped):
     given = load(tmp_path, volume)
     assert (given.specs[0].mounts[0].content in given.blobs) == is_shipped
 
@@ -51,23 +51,18 @@ def test_directory_that_another_service_writes_is_not_shipped(tmp_path, writer):
     assert load(tmp_path, "./html:/html:ro", writer).blobs == {}
 
 
-def test_directory_is_shipped_with_a_warning(tmp_path):
-    (tmp_path / "inbox").mkdir()
-    (warning,) = load(tmp_path, "./html:/html:ro", "./inbox:/inbox:ro", "./nginx.conf:/n:ro").warnings
-    assert "./html, ./inbox: shipped as a snapshot" in warning
-
-
 @pytest.mark.parametrize("case", ["local", "remote", "limited token", "was shipped", "was writable"])
-def test_settings_file_is_writable_where_that_is_possible_and_its_readers_follow(tmp_path, case):
-    given = load(tmp_path, "./acme.json:/app/config.json", "./acme.json:/seen.json:ro")
+def test_settings_file_from_the_previous_cli_is_writable_where_that_is_possible(tmp_path, case):
+    given = load(tmp_path, "./acme.json:/app/config.json:ro", "./acme.json:/seen.json:ro")
+    load(tmp_path, "./acme.json:/app/config.json", "./acme.json:/seen.json:ro")
     unshipped = load_path(tmp_path).specs
     cluster = Upgraded.running()
     cluster.put(*{"was shipped": given.specs, "was writable": unshipped}.get(case, ()))
     files = () if case in {"remote", "was writable"} else (str(tmp_path / "acme.json"),)
-    request = DeployRequest(specs=given.specs, host_binds=given.host_binds)
+    request = DeployRequest(specs=given.specs, host_binds={spec.id: spec.mounts for spec in unshipped})
     chosen, warnings = choose_mounts(cluster.state, request, files, is_confined=case == "limited token")
     assert chosen.specs == (unshipped if case in {"local", "was writable"} else given.specs)
-    assert len(given.warnings + warnings) == 1
+    assert len(warnings) == 1
 
 
 def test_another_checkout_gives_the_same_spec(tmp_path):
