@@ -15,7 +15,8 @@ once it has been ready for `min_healthy_time_s`. The count stays within `max_sur
 the desired number. An old allocation that was ever ready stops only when a healthy one replaces it. After a rollout
 fails, it goes no further until a user deploys, rolls back or scales, but the old revision still fails over
 (`serving_revision`). If old and new cannot run side by side (they publish a host port or write data; see
-`orca.model.volumes.storage`), the old one stops first.
+`orca.model.volumes.storage`), the old one stops first. So does a replica that only restarts, because it keeps its
+container (`restarts`).
 
 Two things shorten a rolling update. A replica may replace an old one before it is healthy, where that can be undone
 (`rollout_pacing`), and the next one is created while the current one starts (`upcoming_replicas`).

@@ -185,6 +185,8 @@ class Forecast:
         for one in self.state.allocations.values():
             if one.desired is DesiredStatus.STOPPED:
                 self._report(one, Phase.STOPPED)
+        for forgotten in self._observed.statuses.keys() - self.state.allocations.keys():
+            del self._observed.statuses[forgotten]
 
         nodes = self._observed.nodes
         followed: dict[ProjectName, FailoverGroup] = {}
@@ -211,6 +213,8 @@ class Forecast:
         for stopped in (*plan.stops, *(one.allocation for one in plan.evictions)):
             if stopped in allocations:  # a takeover also forgets the replicas that it stops
                 self._report(allocations[stopped], Phase.STOPPED)
+        for forgotten in plan.forgets:
+            self._observed.statuses.pop(forgotten, None)
         for one in plan.placements:
             self._report(one, Phase.COMPLETED if self.state.spec_of(one).is_job else Phase.RUNNING)
 

@@ -22,9 +22,9 @@ from consensus.scheduler.placement.capacity import NodeTable
 from consensus.scheduler.placement.feasible import AllowedNodes, Blocker, Infeasibility, check_node, patience_ms
 from consensus.scheduler.placement.rank import choose_nodes
 from consensus.scheduler.placement.volumes import bounds_after, volume_bounds
-from consensus.scheduler.reconciliation.file_handover import yielding_replicas
 from consensus.scheduler.reconciliation.global_services import reconcile_global
 from consensus.scheduler.reconciliation.reconcile import ReconcileResult, leftovers, reconcile
+from consensus.scheduler.reconciliation.restarts import bounds_of_container, containers_to_start, with_kept_id
 from consensus.scheduler.reconciliation.rollout_progress import evaluate_rollout
 from consensus.scheduler.reconciliation.upcoming_replicas import slots_to_announce
 from consensus.scheduler.review_queue import ReviewQueue, may_idle
@@ -164,7 +164,6 @@ class Planner:
     ) -> None:
         """Add the changes that `record` needs to `draft`."""
         need = _reconcile(situation, record, ids, draft)
-        yielding = yielding_replicas(situation, record, need.stops)
         room = max(0, changes_max - draft.size())
         again: list[Allocation] = []
         lack = Blocker()
@@ -197,12 +196,12 @@ class Planner:
             draft.placements += [*again, *placed]
             if again or placed:
                 draft.volumes.update(one.id for one in local_volumes(record.spec))
-            draft.stops += (*need.stops, *yielding)
+            draft.stops += need.stops
             draft.evictions += evictions
 
         if (wake_at_ms := earliest(wake, need.matures_at_ms, need.changes_at_ms)) is not None:
             self._reviews.wakes[record.id] = wake_at_ms
-        changes = need.slots or need.base_slots or need.stops or yielding or need.forgets or record.id in draft.results
+        changes = need.slots or need.base_slots or need.stops or need.forgets or record.id in draft.results
         acts = changes or obstacle.reason or need.is_moving or update is not None
         is_steady = (need.is_settled or record.rollout.state is RolloutState.FAILED) and not changes and update is None
         is_repairing = (
@@ -333,23 +332,23 @@ def place_slots(
         if (one.template != revision.template or one.desired is DesiredStatus.STOPPED)
         and ((status := situation.statuses.get(one.id)) is None or status.phase not in TERMINAL_PHASES)
     ]
-    for chunk, allowed in _group_slots(situation, spec, pinned or {}, slots):
+    kept = containers_to_start(situation, record, revision) if slots else {}
+    for chunk, allowed in _group_slots(situation, spec, pinned or {}, slots, kept):
         bounds = bounds_after(situation.state, spec, chunk[0], allowed, placed)
         nodes = choose_nodes(spec, fleet, len(chunk), bounds, outgoing)
         gpus = fleet.newest_gpus(record.id, len(nodes))
         for slot, node, devices in zip(chunk, nodes, gpus, strict=False):
-            placed.append(
-                Allocation(
-                    id=announced.get((revision.revision, slot, node)) or AllocationId(ids.fresh()),
-                    service=record.id,
-                    revision=revision.revision,
-                    template=revision.template,
-                    slot=slot,
-                    node=node,
-                    created_at_ms=situation.now_ms,
-                    gpus=devices,
-                )
+            replica = Allocation(
+                id=announced.get((revision.revision, slot, node)) or AllocationId(ids.fresh()),
+                service=record.id,
+                revision=revision.revision,
+                template=revision.template,
+                slot=slot,
+                node=node,
+                created_at_ms=situation.now_ms,
+                gpus=devices,
             )
+            placed.append(with_kept_id(situation, spec, replica, kept[slot]) if slot in kept else replica)
         if len(nodes) < len(chunk) and not obstacle.reason:
             obstacle = placement_blocker(spec, fleet, bounds)
             if lost := describe_losses(situation.state, spec):
@@ -367,18 +366,28 @@ def _unplaced(
     """Return the spec and allowed nodes of each slot that was not placed."""
     taken = {one.slot for one in placed}
     left = [slot for slot in slots if slot not in taken]
-    found = _group_slots(situation, revision.spec, pinned or {}, left)
+    found = _group_slots(situation, revision.spec, pinned or {}, left, {})
     return [(revision.spec, bounds) for chunk, bounds in found for _ in chunk]
 
 
 def _group_slots(
-    situation: SchedulingContext, spec: ServiceSpec, pinned: Mapping[int, NodeId], slots: Sequence[int]
+    situation: SchedulingContext,
+    spec: ServiceSpec,
+    pinned: Mapping[int, NodeId],
+    slots: Sequence[int],
+    kept: Mapping[int, Allocation],
 ) -> Iterable[tuple[Sequence[int], AllowedNodes | None]]:
     """Group slots that have the same allowed nodes, which is usually all of them."""
-    if slots and (pinned or volumes_of(spec) or situation.colocation.applies_to(spec)):
-        # Lazily: where one replica of a group goes decides where the next one does.
-        return (((slot,), _bounds(situation, spec, slot, pinned.get(slot))) for slot in slots)
-    return [(slots, None)] if slots else []
+    if not slots:
+        return
+    if not (pinned or kept or volumes_of(spec) or situation.colocation.applies_to(spec)):
+        yield slots, None
+        return
+
+    # Lazily: where one replica of a group goes decides where the next one does.
+    for slot in slots:
+        bounds = _bounds(situation, spec, slot, pinned.get(slot))
+        yield (slot,), bounds_of_container(situation, spec, kept[slot], bounds) if slot in kept else bounds
 
 
 def _bounds(situation: SchedulingContext, spec: ServiceSpec, slot: int, wanted: NodeId | None) -> AllowedNodes | None:

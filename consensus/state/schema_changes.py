@@ -66,3 +66,4 @@ class SchemaChange:
 
     LOG_SECRETS: Final = 9  # every member finds secrets in the logs of a worker
     BUNDLE_LABELS: Final = 9  # every node watches the single writable files of its replicas, and reports a write
+    KEPT_CONTAINERS: Final = 9  # a service records its stopped containers, and every node keeps them

@@ -20,9 +20,10 @@ class FactWritten(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class FactRemoved(msgspec.Struct, frozen=True, kw_only=True):
-    """Remove the local fact `key`."""
+    """Remove the local fact `key`. `is_urgent` pushes that without waiting for the next interval."""
 
     key: str
+    is_urgent: bool = False
 
 
 class FrameReceived(msgspec.Struct, frozen=True, kw_only=True):

@@ -81,8 +81,8 @@ class Facts:
                 self._on_frame(payload, now)
             case FactWritten():
                 self._write(event, now)
-            case FactRemoved(key=key):
-                self._remove(key, now)
+            case FactRemoved():
+                self._remove(event, now)
             case PeerAppeared(node=node, address=address):
                 self._appear(node, address, now)
             case PeerDeparted(node=node):
@@ -177,12 +177,18 @@ class Facts:
         self._make_room(Item(event.key, 0, event.value, event.ttl_s))
         self._publish(Item(event.key, self._own.version + 1, event.value, event.ttl_s), now)
         if event.is_urgent:
-            self._push_at = min(self._push_at, max(now, self._urgent_push_at))
+            self._push_soon(now)
 
-    def _remove(self, key: str, now: Instant) -> None:
-        known = self._own.items.get(key)
-        if known is not None and known.item.value is not None:
-            self._publish(Item(key, self._own.version + 1, None), now)
+    def _remove(self, event: FactRemoved, now: Instant) -> None:
+        known = self._own.items.get(event.key)
+        if known is None or known.item.value is None:
+            return
+        self._publish(Item(event.key, self._own.version + 1, None), now)
+        if event.is_urgent:
+            self._push_soon(now)
+
+    def _push_soon(self, now: Instant) -> None:
+        self._push_at = min(self._push_at, max(now, self._urgent_push_at))
 
     def _make_room(self, item: Item) -> None:
         """Collect local tombstones if `item` does not fit; raise NotAvailableError if it still does not."""

@@ -195,7 +195,7 @@ def _scale(alert: AlertView, service: ServiceView, spec: ServiceSpec) -> Remedy 
 
 
 def _restart(alert: AlertView, service: ServiceView, spec: ServiceSpec, *, is_at_fault: bool) -> Remedy | None:
-    text = f"replace all replicas of {display_name(service.id)}"
+    text = f"restart all replicas of {display_name(service.id)}"
     because = "their work has stopped, and they do not resume it on their own"
     offer = Remedy(action=RemedyAction.RESTART, service=service.id, text=text, because=because, needs_operator=True)
     guess = replace(offer, because="this helps only if they hang or hold on to something broken", is_guess=True)

@@ -54,7 +54,7 @@ class ServiceChanges(Protocol):
         """Set the number of replicas."""
 
     async def restart(self, service: ServiceId, request: RestartRequest, *, by: Author) -> ChangeReply:
-        """Replace all replicas."""
+        """Restart all replicas."""
 
     async def rollback(self, service: ServiceId, request: RollbackRequest, *, by: Author) -> ChangeReply:
         """Roll back to an earlier revision."""

@@ -21,11 +21,12 @@ from orca.model.ingress.published_ports import WEB_PORTS, public_relays_of
 from orca.model.nodes.facts import NodeFacts
 from orca.model.replicas.allocation import Allocation, AllocationStatus, DesiredStatus, Phase
 from orca.model.replicas.replication import replicates_itself
+from orca.model.services.views import RolloutState
 from orca.model.spec.ingress import Balance, CopyProtocol, HttpsMode
 from orca.model.spec.service import Protocol
 
 SHUT_QUEUE_MAX: Final = 2048
-"""So many requests may wait for the update of a service. It leaves half of a proxy's connections to the others."""
+"""So many requests may wait for an update or a restart. It leaves half of a proxy's connections to the others."""
 
 
 def is_served(record: ServiceRecord) -> bool:
@@ -140,7 +141,7 @@ def _routed(record: ServiceRecord, targets: list[Target], hold: WriteHold | None
         weights=traffic_weights(record, Counter(one.revision for one in targets)),
         drain_timeout_s=spec.drain_timeout_s,
         queue_timeout_s=queue_timeout_s(record),
-        queue_max=spec.ingress.queue_max,
+        queue_max=max(spec.ingress.queue_max, SHUT_QUEUE_MAX if _is_restarting(record) else 0),
         to_https=spec.ingress.https is HttpsMode.REDIRECT or spec.ingress.passes_tls,
         rules=spec.ingress.rules,
         tcp=spec.ingress.tcp,
@@ -170,7 +171,13 @@ def sharing_web_ports(service: RoutedService, record: ServiceRecord, ingress_por
 
 
 def queue_timeout_s(record: ServiceRecord) -> float:
-    """Return how long a request waits for a replica; long enough to wake a service that scaled to zero."""
+    """Return how long a request waits for a replica: long enough for a start if the service restarts or may sleep."""
     if not (record.replicas or record.sleeps):
         return 0.0
+    if _is_restarting(record):
+        return max(record.spec.ingress.queue_timeout_s, record.spec.stop_timeout_s + WAKE_S)
     return max(record.spec.ingress.queue_timeout_s, WAKE_S if may_sleep(record) else 0.0)
+
+
+def _is_restarting(record: ServiceRecord) -> bool:
+    return record.rollout.state is RolloutState.PROGRESSING and record.is_restarting

@@ -120,7 +120,7 @@ class ServiceOperations:
         return _with_warnings(await self._simple(StartService, service, request, by), warnings)
 
     async def restart(self, service: ServiceId, request: RestartRequest, *, by: Author) -> ChangeReply:
-        """Replace all replicas, following the service's deploy strategy."""
+        """Restart all replicas in a rollout."""
         state = self._replica.state
         record = require_service(state, service)
         tag = self._proposer.request_id()

@@ -7,6 +7,7 @@ import msgspec
 
 from consensus.scheduler.job_results import completed_elsewhere, status_or_result
 from consensus.scheduler.reconciliation.global_services import expected_replicas
+from consensus.scheduler.reconciliation.update_order import is_interchangeable
 from consensus.scheduler.run_overlap import schedule_of_run
 from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.queries.backups import describe_restore
@@ -94,6 +95,7 @@ def allocation_view(
         health=status.health,
         is_displaced=status.is_displaced,
         has_immovable_files=status.has_immovable_files,
+        files_left_in_a_drain=status.stray_files if status.stray_files and is_interchangeable(spec) else (),
         fence=fence,
     )
 

@@ -8,6 +8,7 @@ from typing import assert_never
 from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
+from consensus.state.queries.services.kept_containers import kept_on_node
 from node.core.services.permit import NO_PERMIT, Permit
 from node.workloads.health.machine import (
     BecameReady,
@@ -30,30 +31,39 @@ class AssignmentTracker:
         self._node = node
         self._known: list[Allocation] | None = None
         self._permits: Mapping[AllocationId, Permit] = {}
+        self._kept: frozenset[AllocationId] = frozenset()
         self._was_trusted = False
 
     def changed(
-        self, state: ClusterState, permits: Mapping[AllocationId, Permit] = MappingProxyType({})
+        self,
+        state: ClusterState,
+        permits: Mapping[AllocationId, Permit] = MappingProxyType({}),
+        *,
+        is_evicted: bool = False,
     ) -> AssignmentsChanged | None:
         """Return this node's assignments with their permits; None if nothing changed since the last call.
 
-        An empty state (revision 0) is not trusted. An allocation's spec is immutable.
+        An empty state (revision 0) is not trusted. An allocation's spec is immutable. A node that `is_evicted` from its
+        cluster keeps no containers.
         """
         mine, is_trusted = list(state.allocation_table.of_node(self._node).values()), state.revision > 0
+        kept = frozenset() if is_evicted else kept_on_node(state, self._node)
         known = self._known
         is_alike = known is not None and is_trusted is self._was_trusted and len(known) == len(mine)
         if (
             known is not None
             and is_alike
             and permits == self._permits
+            and kept == self._kept
             and all(map(operator.is_, known, mine, strict=True))
         ):
             return None
         self._known, self._permits, self._was_trusted = mine, permits, is_trusted
+        self._kept = kept
         assignments = tuple(
             Assignment(allocation=one, spec=_spec_of(state, one), permit=permits.get(one.id, NO_PERMIT)) for one in mine
         )
-        return AssignmentsChanged(assignments=assignments, is_trusted=is_trusted)
+        return AssignmentsChanged(assignments=assignments, is_trusted=is_trusted, kept=kept)
 
 
 def _spec_of(state: ClusterState, allocation: Allocation) -> ServiceSpec:

@@ -1,8 +1,8 @@
 """Run the replicas assigned to this node: connect the reconciler to state, probes, leases and traffic."""
 
 import typing
-from collections.abc import Mapping
-from typing import assert_never
+from collections.abc import Collection, Mapping
+from typing import Final, assert_never
 
 import msgspec
 
@@ -17,7 +17,7 @@ from node.app_data.volumes.transfer.ownership_check import OwnershipCheck
 from node.cluster.setup import ClusterServices
 from node.core.monitoring.event_identity import OOM_KILL, EventDraft
 from node.core.secrets.credential_masking import ciphertexts_in
-from node.core.services.permit import Permit
+from node.core.services.permit import NO_PERMIT, Permit
 from node.core.tasks.callback_hooks import Hook
 from node.feature import NodeContext
 from node.runtime.docker.runtime import DockerRuntime
@@ -36,7 +36,6 @@ from node.workloads.log_archive.recorder import LogRecorder
 from node.workloads.member_readiness import MemberReadiness
 from node.workloads.own_files.keeper import FileKeeper
 from node.workloads.own_files.search import FileSearch
-from node.workloads.own_files.survey import Survey
 from node.workloads.reconciler.driver import ReconcilerDriver
 from node.workloads.reconciler.events_and_effects import (
     Assignment,
@@ -59,6 +58,8 @@ from orca.model.replicas.allocation import Allocation, AllocationStatus, Endpoin
 from orca.model.spec.healthcheck import Healthcheck
 from orca.model.spec.service import RuntimeKind, ServiceSpec
 from orca.model.volumes.storage import local_volumes
+
+_HOST_SHUTS_DOWN: Final = Permit(must_wait=True, is_suspended=True, why="its host is shutting down")
 
 
 class Traffic(typing.Protocol):
@@ -115,15 +116,14 @@ class ReplicaRunner:
         self.health = HealthDriver(clock, None if docker is None else docker.pause_lock)
         self.members = MemberDriver(node, cluster.replica, self._observed)
         self._without_shell: set[AllocationId] = set()
+        self._suspended: Collection[AllocationId] = ()
         self.probation = Probation(self._publish_again)
         self.file_search = FileSearch(
-            node, lambda: cluster.replica.state, self._observed, self._publish_again, clock.wall, context.environment
+            node, lambda: cluster.replica.state, self._observed, self._publish_again, clock.wall
         )
         self.file_keeper: FileKeeper | None = None
         if docker is not None:
-            docker.keeper = self.file_keeper = FileKeeper(
-                context, cluster, docker, self.file_search, self._publish_again
-            )
+            docker.keeper = self.file_keeper = FileKeeper(context, cluster, docker, self._suspend)
         self.early = None if docker is None else EarlyCreation(node, lambda: cluster.replica.state, docker, builder)
         machine = Reconciler(node, config.reconciler, context.rng(), finished)
         self.reconciler = ReconcilerDriver(machine, runtimes, self, clock, config.reconciler, attached.launch)
@@ -143,7 +143,6 @@ class ReplicaRunner:
         match effect:
             case StartProbes():
                 self._begin_probation(effect)
-                self.file_search.note_start(effect.allocation, effect.spec)
                 (self._start_probes if effect.spec.postgres is None else self._start_member)(effect)
             case StopProbes():
                 self.members.stop(effect.allocation)
@@ -154,9 +153,6 @@ class ReplicaRunner:
                 self.singletons.on_status(effect.status)
             case StatusDropped():
                 self.probation.forget(effect.allocation)
-                self.file_search.forget(effect.allocation)
-                if self.file_keeper is not None:
-                    self.file_keeper.offers.forget(effect.allocation)
                 self._without_shell.discard(effect.allocation)
                 self._observed.drop_status(effect.allocation)
                 self._cluster.membership.drop_status(effect.allocation)
@@ -216,13 +212,20 @@ class ReplicaRunner:
         permits = merge_permits(self.singletons.permits(state), self.isolation.permits(state))
         permits = self.failover.restrict(state, self.ownership.fence.restrict(state, permits))
         permits = hold_back_unstored(state, permits, self._cluster.replica.unstored_allocations)
+        if self._suspended:
+            running = (name for name in self._suspended if not permits.get(name, NO_PERMIT).is_over)
+            permits = {**permits, **dict.fromkeys(running, _HOST_SHUTS_DOWN)}
         if why := self._cluster.removal.eviction:
             permits = dict.fromkeys(state.allocation_table.of_node(self._node), Permit(is_over=True, why=why))
-        changed = self._assignments.changed(state, permits)
+        changed = self._assignments.changed(state, permits, is_evicted=bool(why))
         if changed is not None:
             self.reconciler.post(changed)
         self._observed.bump()
         self._traffic.publish_routes()
+
+    def _suspend(self, replicas: Collection[AllocationId]) -> None:
+        self._suspended = replicas
+        self.reassign()
 
     def _publish_addresses(self) -> None:
         for status in [one for one in self._observed.statuses.values() if one.node == self._node]:
@@ -263,14 +266,9 @@ class ReplicaRunner:
         self._cluster.replica.observed_state_changed()
 
     def _with_own_files(self, status: AllocationStatus) -> AllocationStatus:
-        survey = self.file_search.surveys.get(status.allocation, Survey())
-        record = self._cluster.replica.state.services.get(status.service)
-        return msgspec.structs.replace(
-            status,
-            stray_directories=survey.directories if record is not None and record.spec.fails_over else (),
-            has_immovable_files=bool(survey.directories) and not survey.is_movable,
-            yields_to=None if self.file_keeper is None else self.file_keeper.offers.yields_to.get(status.allocation),
-        )
+        survey = self.file_search.result_for(status)
+        has_immovable_files = bool(survey.stray_files) and not survey.is_movable
+        return msgspec.structs.replace(status, stray_files=survey.stray_files, has_immovable_files=has_immovable_files)
 
     def _is_new(self, allocation: AllocationId) -> bool:
         state = self._cluster.replica.state

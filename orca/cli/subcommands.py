@@ -40,7 +40,7 @@ _ROWS_BY_GROUP = {
         ("cp", "replicas.copy_files", "Copy files to or from a replica, or from a backup."),
         ("forward", "replicas.port_forward", "Forward a local port to a service."),
         ("scale", "services.lifecycle", "Set the number of replicas: orca scale web=3 api=2."),
-        ("restart", "services.lifecycle", "Replace all replicas of a service, and keep their files."),
+        ("restart", "services.lifecycle", "Restart the replicas of a service, one at a time."),
         ("promote", "services.lifecycle", "Promote a canary or blue-green revision."),
         ("pause", "services.lifecycle", "Pause a rollout."),
         ("resume", "services.lifecycle", "Resume a paused rollout."),

@@ -182,7 +182,7 @@ class NodeClient(NodeReads, CallGroup):
         return await self._change(service, "/accept-empty")
 
     async def restart(self, service: ServiceId, *, is_fresh: bool = False) -> ChangeReply:
-        """Replace all replicas with new ones of the same revision. Fresh ones start from the image alone."""
+        """Restart all replicas. Fresh ones get new containers, and so start from the image alone."""
         return await self._write(
             "POST", service_path(service, "/restart"), ChangeReply, RestartRequest(is_fresh=is_fresh)
         )

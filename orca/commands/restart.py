@@ -1,4 +1,4 @@
-"""`orca restart`: replace all replicas."""
+"""`orca restart`: restart all replicas."""
 
 from collections.abc import Sequence
 
@@ -20,7 +20,7 @@ async def restart_services(
     is_detached: bool = False,
     timeout_s: float | None = None,
 ) -> ChangeOutcome:
-    """Restart the named services and wait until the new replicas are healthy.
+    """Restart the named services and wait until their replicas are healthy.
 
     All names are resolved before the first change. Raises NotFoundError, AmbiguousNameError or API errors.
     """

@@ -6,7 +6,7 @@ from orca.model.failover.views import FailoverView
 from orca.model.ids import display_name
 from orca.model.nodes.loss import NodeLossReply
 from orca.model.postgres import PostgresView
-from orca.model.replicas.own_files import IMMOVABLE
+from orca.model.replicas.own_files import IMMOVABLE, SET_ASIDE_DAYS, describe_stray_files
 from orca.model.services.views import ServiceView
 
 
@@ -27,6 +27,21 @@ def move_warnings(
             losses[service.project] = ()
         elif any(replica.has_immovable_files for replica in replicas):
             yield f"{display_name(service.id)} has files outside its volumes, which {IMMOVABLE}"
+
+
+def drain_warnings(views: Iterable[FailoverView], services: Sequence[ServiceView], node: str) -> Iterator[str]:
+    """Like `move_warnings`, with the files that stay behind because a drain starts a stateless successor first."""
+    yield from move_warnings(views, services, [node])
+    for service in services:
+        paths: dict[str, None] = {}
+        for replica in service.allocations:
+            if replica.node == node and not replica.has_immovable_files:
+                paths.update(dict.fromkeys(replica.files_left_in_a_drain))
+        if paths:
+            yield (
+                f"{describe_stray_files(display_name(service.id), list(paths))}. Its successor starts without them, "
+                f"and they are set aside for {SET_ASIDE_DAYS} days"
+            )
 
 
 def unreplicated_text(name: str, view: PostgresView) -> str:

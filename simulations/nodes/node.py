@@ -362,7 +362,7 @@ class Daemon:
             case StatusDropped():
                 self.observed.drop_status(effect.allocation)
                 if self._published_facts.pop(status_key(effect.allocation), None) is not None:
-                    self.host.member.submit(FactRemoved(key=status_key(effect.allocation)))
+                    self.host.member.submit(FactRemoved(key=status_key(effect.allocation), is_urgent=True))
                 self.host.ended.pop(effect.allocation, None)
                 self.replica.observed_changed()
             case RecordEvent():

@@ -5,6 +5,7 @@ from typing import Any, Final
 
 import msgspec
 
+from consensus.state.queries.services.succession import restarted_template
 from consensus.state.commands import (
     CordonNode,
     DrainNode,
@@ -248,7 +249,7 @@ class Operator(OperatorBase):
         service = self._rng.pick(free)
         leader = self._cluster.leader
         record = None if leader is None else leader.replica.state.services.get(service)
-        if record is None:
+        if leader is None or record is None:
             return
         if self._rng.happens(0.5):
             to = SpecRevision(self._rng.pick(record.revisions).revision)
@@ -256,6 +257,8 @@ class Operator(OperatorBase):
             return
         self._versions += 1
         template = f"{record.current.template.partition('+')[0]}+{self._versions}"
+        if self._versions % 3:  # every third restart is one with `--fresh`
+            template = restarted_template(leader.replica.state, record.current.template, str(self._versions))
         self._submit(RestartService(service=service, template=template, **self._stamp()), [service], "restart")
 
     def _stop_or_start(self) -> None:

@@ -7,24 +7,26 @@ from consensus.state.cluster import ClusterState
 from consensus.state.queries.services.succession import keeps_files
 from orca.model.failover.protection import GapKind, ProtectionGap
 from orca.model.replicas.allocation import DesiredStatus
-from orca.model.replicas.own_files import IMMOVABLE
+from orca.model.replicas.own_files import IMMOVABLE, describe_stray_files
 from orca.model.spec.service import ServiceSpec
 
 
 def stray_data_gaps(state: ClusterState, statuses: Statuses, specs: Iterable[ServiceSpec]) -> Iterator[ProtectionGap]:
-    """Yield a gap for each service whose replicas have data outside their volumes."""
+    """Yield a gap for each service that fails over and whose replicas have data outside their volumes."""
     for spec in specs:
-        directories: set[str] = set()
+        if not spec.fails_over:
+            continue
+        paths: dict[str, None] = {}
         is_immovable = False
         for allocation in state.allocations_of(spec.id):
             status = statuses.get(allocation.id)
             if status is not None and allocation.desired is DesiredStatus.RUNNING:
-                directories.update(status.stray_directories)
+                paths.update(dict.fromkeys(status.stray_files))
                 is_immovable = is_immovable or status.has_immovable_files
-        if not directories:
+        if not paths:
             continue
 
-        problem = f"{spec.name} has files outside its volumes, in {', '.join(sorted(directories))}, which "
+        problem = f"{describe_stray_files(spec.name, list(paths))}, which "
         if is_immovable:
             problem += IMMOVABLE
         elif keeps_files(state, spec):
@@ -37,6 +39,6 @@ def stray_data_gaps(state: ClusterState, statuses: Statuses, specs: Iterable[Ser
             kind=GapKind.STRAY_DATA,
             problem=problem,
             fix="save them with `orca cp`, and then have the app keep them in a volume. If it can do without them, "
-            "list the directory in `failover.disposable`",
+            "list them or their directory in `failover.disposable`",
             is_kept_in_moves=keeps_files(state, spec) and not is_immovable,
         )

@@ -9,16 +9,19 @@ A current allocation never stops because its node is unreachable or reports less
 """
 
 from collections.abc import Collection, Iterable, Mapping
+from itertools import chain
 
-from consensus.scheduler.context import SchedulingContext, next_change
+from consensus.scheduler.context import SchedulingContext, earliest, next_change
 from consensus.scheduler.placement.feasible import check_static_fit
 from consensus.scheduler.placement.node_snapshot import NodeSnapshot, snapshot_nodes
 from consensus.scheduler.placement.relocation_policy import PlacementStatus
 from consensus.scheduler.reconciliation.allocation_health import is_healthy, is_spent, next_healthy_at
 from consensus.scheduler.reconciliation.dependencies import pending_prerequisite, unmet_dependency
 from consensus.scheduler.reconciliation.reconcile import ReconcileResult
+from consensus.scheduler.reconciliation.restarts import find_restarts
 from consensus.scheduler.reconciliation.update_order import effective_order
 from consensus.state.cluster import ClusterState, ServiceRecord
+from consensus.state.queries.services.kept_containers import keepable_replicas, kept_containers
 from orca.model.ids import AllocationId, NodeId
 from orca.model.nodes.facts import NodeAvailability, NodeFacts
 from orca.model.replicas.allocation import TERMINAL_PHASES, Allocation, DesiredStatus
@@ -35,7 +38,9 @@ def reconcile_global(situation: SchedulingContext, record: ServiceRecord) -> Rec
     stops: list[AllocationId] = []
     forgets: list[AllocationId] = []
     busy: set[NodeId] = set()
-    nodes = _wanted_nodes(record, replicas, situation.places.sites.values())
+    kept = [container.replica for container in kept_containers(situation.state, record)]
+    restarting = keepable_replicas(situation.state, record, replicas)
+    nodes = _wanted_nodes(record, replicas, situation.places.sites.values(), (*kept, *restarting))
     for one in sorted(replicas, key=lambda one: -one.created_at_ms):
         ended = (status := statuses.get(one.id)) is not None and status.phase in TERMINAL_PHASES
         standing = situation.places.classify(record, one, may_go=lambda: True)
@@ -57,12 +62,18 @@ def reconcile_global(situation: SchedulingContext, record: ServiceRecord) -> Rec
             current[one.node] = one
     well = [one for one in current.values() if is_healthy(statuses.get(one.id), record.spec, situation.now_ms)]
     wait = pending_prerequisite(record) or (unmet_dependency(situation, record) if nodes and not current else None)
-    going, open_nodes = (
-        _next_update_batch(record, current, outdated, {one.node for one in well}, nodes) if wait is None else ([], [])
-    )
+    stopping = (replica for replica in replicas if replica.desired is DesiredStatus.STOPPED)
+    restarts = find_restarts(situation, record, (*stopping, *chain.from_iterable(outdated.values())))
+    stops_first = bool(restarts.running) or effective_order(record.spec) is UpdateOrder.STOP_FIRST
+    going: list[Allocation] = []
+    open_nodes: list[NodeId] = []
+    if wait is None:
+        healthy_nodes = {replica.node for replica in well}
+        going, open_nodes = _next_update_batch(record, current, outdated, healthy_nodes, nodes, stops_first=stops_first)
     stops += [one.id for one in going]
-    busy |= {one.node for one in going} if effective_order(record.spec) is UpdateOrder.STOP_FIRST else set()
-    pinned = _pinned(replicas, [node for node in open_nodes if node not in busy])
+    busy |= {one.node for one in going} if stops_first else set()
+    busy |= {replica.node for replica in restarts.stopping}
+    pinned = _pinned(replicas, kept, [node for node in open_nodes if node not in busy])
     blocked = record.rollout.message if record.rollout.state is RolloutState.FAILED and outdated else ""
     return ReconcileResult(
         slots=tuple(pinned),
@@ -74,7 +85,7 @@ def reconcile_global(situation: SchedulingContext, record: ServiceRecord) -> Rec
         blocked=blocked if wait is None else wait.reason,
         awaits=None if wait is None else wait.service,
         matures_at_ms=next_healthy_at(situation, record, list(current.values())),
-        changes_at_ms=next_change(situation, record),
+        changes_at_ms=earliest(next_change(situation, record), restarts.wake_at_ms),
         is_moving=True,
     )
 
@@ -90,11 +101,14 @@ def expected_replicas(
     return max(1, len(running.intersection(alive).union(wanted)))
 
 
-def _wanted_nodes(record: ServiceRecord, placed: Iterable[Allocation], sites: Iterable[NodeSnapshot]) -> list[NodeId]:
-    """Return the live nodes that should have an allocation. A cordoned node keeps the one it has."""
+def _wanted_nodes(
+    record: ServiceRecord, placed: Iterable[Allocation], sites: Iterable[NodeSnapshot], kept: Iterable[Allocation] = ()
+) -> list[NodeId]:
+    """Return the live nodes that should have an allocation. A cordoned node keeps the container that it has."""
     if record.is_stopped:
         return []
     having = {allocation.node for allocation in placed if allocation.desired is DesiredStatus.RUNNING}
+    having.update(replica.node for replica in kept)
     return sorted(
         site.id
         for site in sites
@@ -109,6 +123,8 @@ def _next_update_batch(
     outdated: dict[NodeId, list[Allocation]],
     well: set[NodeId],
     nodes: list[NodeId],
+    *,
+    stops_first: bool,
 ) -> tuple[list[Allocation], list[NodeId]]:
     """Return the outdated allocations to stop now and the nodes that get a new one."""
     empty = [node for node in nodes if node not in current and node not in outdated]
@@ -118,15 +134,19 @@ def _next_update_batch(
     done = [one for node, found in outdated.items() if node in well for one in found]
     under_way = sum(node not in well for node in current)
     waiting = [node for node in sorted(outdated) if node not in current]
-    if effective_order(record.spec) is UpdateOrder.STOP_FIRST:
+    if stops_first:
         budget = max(0, max(1, deploy.max_unavailable) - under_way - len(empty))
         return [*done, *(one for node in waiting[:budget] for one in outdated[node])], empty
     budget = max(0, max(1, deploy.max_surge) - under_way)
     return done, [*empty, *waiting[:budget]]
 
 
-def _pinned(replicas: list[Allocation], nodes: list[NodeId]) -> dict[int, NodeId]:
-    """Assign a free slot to each of `nodes`."""
-    taken = {one.slot for one in replicas}
-    free = (slot for slot in range(len(taken) + len(nodes)) if slot not in taken)
-    return dict(zip(free, nodes, strict=False))
+def _pinned(replicas: list[Allocation], kept: list[Allocation], nodes: list[NodeId]) -> dict[int, NodeId]:
+    """Assign a free slot to each of `nodes`. One with a `kept` container gets the slot that this was created with."""
+    taken = {replica.slot for replica in replicas}
+    pinned = {replica.slot: replica.node for replica in kept if replica.node in nodes and replica.slot not in taken}
+    taken.update(replica.slot for replica in kept)
+
+    others = [node for node in nodes if node not in pinned.values()]
+    free = (slot for slot in range(len(taken) + len(others)) if slot not in taken)
+    return pinned | dict(zip(free, others, strict=False))

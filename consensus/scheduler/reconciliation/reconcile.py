@@ -12,7 +12,7 @@ from consensus.scheduler.reconciliation.allocation_classes import (
 )
 from consensus.scheduler.reconciliation.allocation_health import is_healthy, is_terminal, never_served, next_healthy_at
 from consensus.scheduler.reconciliation.dependencies import UnmetDependency, pending_prerequisite, unmet_dependency
-from consensus.scheduler.reconciliation.file_handover import nodes_of_immovable_files
+from consensus.scheduler.reconciliation.restarts import Restarts, find_restarts
 from consensus.scheduler.reconciliation.rollout_pacing import early_replacements, is_promising
 from consensus.scheduler.reconciliation.serving_repair import repair_serving, restorable, undo_early_stops
 from consensus.scheduler.reconciliation.staged_rollout import Stage, desired_new_replicas, keeps_old_until_ms, stage_of
@@ -78,27 +78,35 @@ def reconcile(situation: SchedulingContext, record: ServiceRecord) -> ReconcileR
     )
     is_unplaced = not kept and wanted > len(vacant)
     wait = pending_prerequisite(record) or (unmet_dependency(situation, record) if is_unplaced else None)
+    replaced = (replica for replica in (*replicas.stopping, *replicas.outdated) if replica.id not in replicas.movers)
+    restarts = find_restarts(situation, record, replaced)
     stage = stage_of(
         record, replicas.outdated, frozenset(replicas.movers), lambda one: is_terminal(statuses.get(one.id))
     )
     if stage is not None:
-        return _reconcile_staged(situation, record, replicas, stage, kept, surplus, wait)
+        staged = _reconcile_staged(situation, record, replicas, stage, kept, surplus, wait)
+        return msgspec.structs.replace(
+            staged,
+            slots=_without_slots(staged.slots, restarts.slots),
+            changes_at_ms=earliest(staged.changes_at_ms, restarts.wake_at_ms),
+        )
     keeps_old = _keeps_old(situation, record)
     repair = repair_serving(situation, record, replicas, healthy, is_waiting=wait is not None)
     if not (repair.slots or repair.stops):
         undone = undo_early_stops(situation, record, replicas, kept, healthy)
         repair = msgspec.structs.replace(repair, slots=undone.slots, stops=undone.stops)
+    if record.is_restarting:  # the earlier revision would need the same containers
+        repair = msgspec.structs.replace(repair, slots=_without_slots(repair.slots, restarts.slots))
     outdated_stops = list(repair.stops)
     if not keeps_old and not outdated_stops and not repair.is_moving:
         early = early_replacements(record, kept, statuses, healthy, can_restore=restorable(record) is not None)
-        outdated_stops = _outdated_stops(situation, record, replicas, healthy, early, is_waiting=wait is not None)
+        is_waiting = wait is not None or bool(restarts.blocked)
+        outdated_stops = _outdated_stops(situation, record, replicas, restarts, healthy, early, is_waiting=is_waiting)
     filled = {*vacant, *(one.slot for one in kept)}
-    slots, blocked = _missing_slots(situation, record, replicas, filled, outdated_stops, len(repair.slots))
+    slots, blocked = _missing_slots(situation, record, replicas, restarts, filled, outdated_stops, len(repair.slots))
     if wait is not None and not blocked:
         slots, blocked = (), wait.reason
     moves = {one.slot: one.moves_to for one in replicas.outdated if one.moves_to is not None}
-    replaced = [one for one in (*replicas.stopping, *replicas.outdated) if one.id not in replicas.movers]
-    file_homes = nodes_of_immovable_files(situation, record, replaced)
     is_between_steps = not (slots or outdated_stops) and any(is_promising(statuses.get(one.id)) for one in kept)
     return ReconcileResult(
         slots=slots,
@@ -110,13 +118,19 @@ def reconcile(situation: SchedulingContext, record: ServiceRecord) -> ReconcileR
         is_between_steps=is_between_steps,
         healthy=healthy,
         is_settled=len(kept) + len(vacant) == healthy == wanted and (keeps_old or not replicas.outdated),
-        blocked=blocked,
+        blocked=blocked or restarts.blocked,
         awaits=wait.service if wait is not None else None,
         matures_at_ms=next_healthy_at(situation, record, kept),
-        changes_at_ms=earliest(next_change(situation, record), _old_kept_until(situation, record), repair.wake_at_ms),
+        changes_at_ms=earliest(
+            next_change(situation, record), _old_kept_until(situation, record), repair.wake_at_ms, restarts.wake_at_ms
+        ),
         is_moving=replicas.is_moving,
-        better={one.slot: one.node for one in record.rollout.upcoming} | file_homes | moves,
+        better={one.slot: one.node for one in record.rollout.upcoming} | moves,
     )
+
+
+def _without_slots(slots: tuple[int, ...], taken: set[int]) -> tuple[int, ...]:
+    return tuple(slot for slot in slots if slot not in taken)
 
 
 def _is_frozen(record: ServiceRecord, replicas: ClassifiedAllocations) -> bool:
@@ -209,6 +223,7 @@ def _outdated_stops(
     situation: SchedulingContext,
     record: ServiceRecord,
     replicas: ClassifiedAllocations,
+    restarts: Restarts,
     healthy: int,
     early: int,
     *,
@@ -228,7 +243,9 @@ def _outdated_stops(
         useless = [one for one in useless if one.template != base.template]
     serving = [one for one in outdated if one not in useless]
     unavailable = record.spec.deploy.max_unavailable
-    if effective_order(record.spec) is UpdateOrder.STOP_FIRST:
+    restarting = {replica.id for replica in restarts.running}
+    is_restart = bool(restarting) and all(replica.id in restarting for replica in serving)
+    if is_restart or effective_order(record.spec) is UpdateOrder.STOP_FIRST:
         unavailable = max(1, unavailable)
     elif record.spec.deploy.max_surge and all(one.moves_to is not None for one in outdated):
         unavailable = 0  # a move that nobody waits for costs no capacity
@@ -245,6 +262,7 @@ def _missing_slots(
     situation: SchedulingContext,
     record: ServiceRecord,
     replicas: ClassifiedAllocations,
+    restarts: Restarts,
     filled: set[int],
     outdated_stops: list[Allocation],
     repairs: int,
@@ -269,8 +287,8 @@ def _missing_slots(
     if stop_first:
         # Two allocations in one slot would share a volume or their own files, and a slot beyond `wanted` has others.
         leaving = [one for one in replicas.stopping if not is_terminal(situation.statuses.get(one.id))]
-        taken |= {one.slot for one in (*replicas.outdated, *leaving)}
+        taken |= {one.slot for one in (*replicas.outdated, *leaving)} | restarts.slots
         free = (slot for slot in range(wanted) if slot not in taken)
         return tuple(slot for slot, _ in zip(free, range(max(0, lacking)), strict=False)), ""
-    free = (slot for slot in range(wanted + len(taken)) if slot not in taken)
-    return tuple(slot for slot, _ in zip(free, range(max(0, lacking)), strict=False)), ""
+    empty = tuple(slot for slot in range(wanted) if slot not in taken)[: wanted - len(filled)]
+    return _without_slots(empty, restarts.slots)[: max(0, lacking)], ""

@@ -77,7 +77,9 @@ def repair_serving(
 
 def restorable(record: ServiceRecord) -> RevisionRecord | None:
     """Return the revision that the update replaces, if a replica of it can be brought back once it has stopped."""
-    base = serving_revision(record) if record.rollout.promoted_at_ms is None else None
+    if record.rollout.promoted_at_ms is not None or record.is_restarting:
+        return None
+    base = serving_revision(record)
     return base if base is not None and is_interchangeable(base.spec) and is_interchangeable(record.spec) else None
 
 

@@ -18,7 +18,7 @@ def slots_to_announce(situation: SchedulingContext, record: ServiceRecord, place
     """Return the slots that follow the replicas just `placed` and are not announced yet."""
     spec, rollout = record.spec, record.rollout
     is_rolling = rollout.state is RolloutState.PROGRESSING and not (rollout.is_paused or record.is_staged)
-    if not is_rolling or record.base is None:
+    if not is_rolling or record.base is None or record.is_restarting:
         return []
     if spec.runtime is not RuntimeKind.DOCKER or not is_interchangeable(spec):
         return []

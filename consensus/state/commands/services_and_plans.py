@@ -76,7 +76,7 @@ class StartService(Change, frozen=True, kw_only=True, tag="start_service"):
 
 
 class RestartService(Change, frozen=True, kw_only=True, tag="restart_service"):
-    """Replace every replica in a rollout. `template` is a new one for the same spec."""
+    """Restart every replica in a rollout. `template` is a new one for the same spec; see `container_key`."""
 
     service: ServiceId
     template: str

@@ -12,6 +12,7 @@ from consensus.state.handlers.results_and_validation import NOTHING, CommandReje
 from consensus.state.handlers.services import promote
 from consensus.state.handlers.volumes.locations import settle_volumes
 from consensus.state.queries.services.host_ties import settle_home
+from consensus.state.queries.services.kept_containers import record_kept_containers
 from consensus.state.queries.services.succession import remember_nodes
 from consensus.state.queries.volume_transfers import barred_nodes
 from consensus.state.queries.volumes.locations import has_home_elsewhere
@@ -28,7 +29,8 @@ from orca.model.volumes.storage import local_volumes
 def apply_plan(state: ClusterState, at: StateRevision, plan: CommitPlan) -> HandlerResult:
     """Apply a plan atomically; reject it if it is stale or inconsistent with the state."""
     _check(state, plan)
-    remember_nodes(state, [state.allocations[allocation] for allocation in plan.forgets])
+    forgotten = [state.allocations[allocation] for allocation in plan.forgets]
+    remember_nodes(state, forgotten)
     for placement in plan.placements:
         state.allocations[placement.id] = placement
         settle_volumes(state, placement)
@@ -48,6 +50,7 @@ def apply_plan(state: ClusterState, at: StateRevision, plan: CommitPlan) -> Hand
         state.settings = settings
     for allocation in dict.fromkeys(plan.forgets):
         del state.allocations[allocation]
+    record_kept_containers(state, forgotten, plan.placements, plan.at_ms)
     for service, results in plan.results.items():
         if service in state.services:
             state.services[service] = msgspec.structs.replace(state.services[service], results=results)

@@ -1,6 +1,7 @@
 """Records of services: their revisions, releases, rollouts and jobs."""
 
 import enum
+from typing import Final
 
 import msgspec
 
@@ -11,6 +12,8 @@ from orca.model.services.views import RolloutState
 from orca.model.spec.rollout import DeployStrategy
 from orca.model.spec.service import ServiceSpec
 from orca.model.units import WallMs
+
+RESTART_MARK: Final = "+restart-"
 
 
 class SecretPin(Record, frozen=True, kw_only=True):
@@ -177,11 +180,18 @@ class FormerNodes(Record, frozen=True, kw_only=True):
     nodes: tuple[NodeId, ...]
 
 
+class KeptContainer(Record, frozen=True, kw_only=True):
+    """The stopped container of a `replica` that the state forgot at `at_ms`; see `kept_containers`. Since schema 9."""
+
+    replica: Allocation
+    at_ms: WallMs
+
+
 class ServiceRecord(Record, frozen=True, kw_only=True):
     """One service. `revisions` are those available for rollback, oldest first.
 
     The last one is the current revision. For `approved` and `home` (schema 3), see `approvals` and `host_ties`.
-    `former_nodes` has schema 8.
+    `former_nodes` has schema 8, and `kept` schema 9.
     """
 
     id: ServiceId
@@ -196,6 +206,7 @@ class ServiceRecord(Record, frozen=True, kw_only=True):
     results: tuple[JobResult, ...] = ()
     home: NodeId | None = None
     former_nodes: FormerNodes | None = None
+    kept: tuple[KeptContainer, ...] = ()
 
     @property
     def current(self) -> RevisionRecord:
@@ -225,6 +236,12 @@ class ServiceRecord(Record, frozen=True, kw_only=True):
         return None if base is None or base.template == self.current.template else base
 
     @property
+    def is_restarting(self) -> bool:
+        """Whether an unfinished rollout only restarts the containers of the last complete one."""
+        base = None if self.rollout.state is RolloutState.COMPLETED else self.base
+        return base is not None and container_key(base.template) == container_key(self.current.template)
+
+    @property
     def runnable(self) -> RevisionRecord | None:
         """The revision that a scheduled run uses: the base, if any, while the current one waits for a job."""
         return self.base if self.rollout.waits_for is not None and self.current.release is not None else self.current
@@ -250,6 +267,11 @@ class ServiceRecord(Record, frozen=True, kw_only=True):
             if record.revision == revision:
                 return record
         return None
+
+
+def container_key(template: str) -> str:
+    """Return the part of a template that a restart does not change."""
+    return template.partition(RESTART_MARK)[0]
 
 
 def _hash_of(template: str) -> str:

@@ -323,8 +323,8 @@ class Membership:
         self._publish(status_key(status.allocation), msgspec.msgpack.encode(status), is_urgent=unblocks_rollout(status))
 
     def drop_status(self, allocation: AllocationId) -> None:
-        """Withdraw the status of a removed allocation."""
-        self._withdraw(status_key(allocation))
+        """Withdraw the status of a removed allocation. A restart waits for that."""
+        self._withdraw(status_key(allocation), is_urgent=True)
 
     def tell_rates(self, rates: dict[int, int]) -> None:
         """Publish this node's request rates on rate-limited routes, or withdraw them if empty."""
@@ -347,9 +347,9 @@ class Membership:
         else:
             self._withdraw(BLOCKED_KEY)
 
-    def _withdraw(self, key: str) -> None:
+    def _withdraw(self, key: str, *, is_urgent: bool = False) -> None:
         if self._published.pop(key, None) is not None and self._backend.is_running:
-            self._backend.tell(FactRemoved(key=key))
+            self._backend.tell(FactRemoved(key=key, is_urgent=is_urgent))
 
     def _publish(self, key: str, value: bytes, *, is_urgent: bool = False) -> None:
         if self._published.get(key) == value:

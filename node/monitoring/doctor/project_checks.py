@@ -65,7 +65,7 @@ def volume_findings(state: ClusterState) -> Iterator[Finding]:
 
 def stray_data_findings(state: ClusterState, statuses: Mapping[AllocationId, AllocationStatus]) -> Iterator[Finding]:
     """Yield the services that have data outside their volumes."""
-    for service in sorted({status.service for status in statuses.values() if status.stray_directories}):
+    for service in sorted({status.service for status in statuses.values() if status.stray_files}):
         if service in state.services:
             for gap in stray_data_gaps(state, statuses, [state.services[service].spec]):
                 subject = display_name(service)

@@ -79,6 +79,7 @@ from node.runtime.interface import (
     InstanceExited,
     InstanceRemoved,
     InstanceStarted,
+    InstanceState,
     InstanceStats,
     LogLine,
     ProcessKilled,
@@ -741,6 +742,17 @@ class DockerRuntime:
     async def mount_space(self, allocation: AllocationId, targets: tuple[str, ...]) -> tuple[MountSpace, ...]:
         """Return the size and free space of a container's mounts at `targets`."""
         return await read_mount_space(await self._inspect_record(allocation), targets)
+
+    def stopped_containers(self, service: ServiceId) -> list[AllocationId]:
+        """Return the replicas of `service` whose containers exist, but do not run."""
+        stopped = (record for record in self._records.values() if not (record.is_running or record.is_removed))
+        return [record.allocation for record in stopped if record.labels.get(LABEL_SERVICE) == service]
+
+    async def has_run(self, allocation: AllocationId) -> bool:
+        """Return whether a container has ever started."""
+        if self._require(allocation).workload is not None:
+            return False  # this daemon has created it, so no inspection is needed
+        return (await self.status(allocation)).state is not InstanceState.CREATED
 
     async def own_files(self, allocation: AllocationId) -> OwnFiles:
         """Return the place of the files that a container has written outside its mounts."""

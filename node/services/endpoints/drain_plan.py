@@ -14,7 +14,7 @@ from node.api.routing import Call, NoBody, route
 from node.cluster.node_admin_and_placement import NodeAdmin
 from node.services.queries import ServiceQueries
 from orca.errors import AmbiguousNameError, NotAvailableError, NotFoundError
-from orca.messages.move_warnings import move_warnings, stopped_write_warnings
+from orca.messages.move_warnings import drain_warnings, stopped_write_warnings
 from orca.model.nodes.loss import NodeLossReply
 from orca.model.nodes.placement import DrainRequest
 from orca.model.projects.views import ActionPlan
@@ -48,7 +48,7 @@ class DrainPlanEndpoints:
         plan = await self.admin.plan_drain(node, DrainRequest(with_volumes=call.query.with_volumes), by=call.author)
 
         listed = await self.queries.services()
-        warnings = [*plan.text.warnings, *move_warnings(listed.failover, listed.services, [node])]
+        warnings = [*plan.text.warnings, *drain_warnings(listed.failover, listed.services, node)]
         for view in listed.failover:
             if view.is_history_only and view.owner == node:
                 warnings.append(f"if {view.project} moves, its earlier snapshots do not, and are deleted")

@@ -196,7 +196,7 @@ class ServiceEndpoints:
     async def accept_empty(self, call: Call[NoQuery, ChangeRequest]) -> ChangeReply:
         return await self.operations.accept_empty(_service(call), call.body, by=call.author)
 
-    @_action("restart", "restart_service", "Replace all replicas", RestartRequest)
+    @_action("restart", "restart_service", "Restart all replicas", RestartRequest)
     async def restart(self, call: Call[NoQuery, RestartRequest]) -> ChangeReply:
         return await self.operations.restart(_service(call), call.body, by=call.author)
 

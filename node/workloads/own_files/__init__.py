@@ -1,15 +1,12 @@
-"""Keep the files that a container writes outside its volumes, wherever Compose would have kept the container.
+"""Move the files that a container writes outside its volumes, if a replica cannot keep the container itself.
 
-**The rule: a container's own files reach its successor, or are set aside.**
+**The rule: the whole writable layer reaches the successor, or all of it is set aside.** No file's name decides that.
 `consensus.state.queries.services.succession` says which replica succeeds which.
 
-1. Before a container is removed, its writable layer becomes a *parcel* in the node's data directory (`parcels`).
-2. Before a container first starts, its node asks for the newest parcel, and makes that its layer (`inheritance`).
-   After a restore, `stale_logs` first takes the logs of SQLite out of use.
-3. A predecessor that still runs is copied as it is, if it has only the files of its start. Otherwise it *yields*: the
-   scheduler stops it, and the successor waits for its parcel (`offers`).
-4. A parcel with data that no successor has taken is set aside, and never deleted (`policy`).
+1. Before a stopped container is removed, its layer is saved in the node's data directory (`keeper`, `saved_layers`).
+2. Before a container first starts, its node fetches the newest saved layer (`inheritance`, `transfer`). A running
+   container is never copied, so a replica that starts while its predecessor runs begins from the image.
+3. A layer that no successor has taken is set aside (`policy`).
 
-A takeover cannot wait for a failed node, so `search` reports the directories that it would lose. `survey` says which
-files count as data. That decides what is reported and who stops first, but a parcel has all files.
+A takeover cannot wait for a failed node, so `search` reports the files that it would lose.
 """

@@ -1,5 +1,6 @@
-"""The side of the successor: get the files of the predecessor before a container first starts."""
+"""Give a container the saved layer of its predecessor before it first starts."""
 
+import os
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
@@ -8,29 +9,28 @@ from typing import Final
 import trio
 
 from consensus.state.cluster import ClusterState
-from consensus.state.queries.services.succession import keeps_files, predecessors
+from consensus.state.queries.services.succession import keeps_files
 from node.feature import NodeContext
 from node.mesh.rpc import ask_all
 from node.runtime.docker import DockerRuntime
+from node.runtime.sqlite_log import LOG_SUFFIXES
 from node.workloads.own_files import layers
-from node.workloads.own_files.offers import Offer, Offers
-from node.workloads.own_files.parcels import Parcels
-from node.workloads.own_files.policy import Parcel, nodes_to_ask, running_predecessors
-from node.workloads.own_files.stale_logs import restored_targets, retire_logs
-from node.workloads.own_files.transfer import Transfer
+from node.workloads.own_files.policy import SavedLayer, nodes_to_ask, restored_targets, starts_beside_predecessor
+from node.workloads.own_files.saved_layers import SavedLayers
+from node.workloads.own_files.transfer import Offer, Transfer
 from orca.errors import NodeUnreachableError, NotAvailableError, OrcaError
+from orca.host import safe_paths
 from orca.model.events import EventKind, Severity
 from orca.model.ids import AllocationId, NodeId, display_name
 from orca.model.replicas.allocation import Allocation, DesiredStatus
-from orca.model.spec.service import ServiceSpec
 
 _POLL_S: Final = 0.1
 _PATIENCE_S: Final = 10.0
 """For a node that seems healthy, and yet does not respond."""
 _PATIENCE_IF_SICK_S: Final = 1.0
 """A takeover must not wait for the node that it replaces."""
-_STOP_MARGIN_S: Final = 30.0
-"""Allowed on top of the predecessor's own timeouts."""
+_SAVING_S: Final = 120.0
+"""For a node that is removing the predecessor. It may have to copy the layer to another file system."""
 _ATTEMPTS_MAX: Final = 3
 
 
@@ -42,8 +42,7 @@ class Inheritance:
         context: NodeContext,
         state: Callable[[], ClusterState],
         docker: DockerRuntime,
-        parcels: Parcels,
-        offers: Offers,
+        saved_layers: SavedLayers,
         transfer: Transfer,
     ) -> None:
         self._node = context.identity.node
@@ -51,8 +50,7 @@ class Inheritance:
         self._record = context.record
         self._state = state
         self._docker = docker
-        self._parcels = parcels
-        self._offers = offers
+        self._layers = saved_layers
         self._transfer = transfer
         self._ended: dict[AllocationId, trio.Event] = {}
 
@@ -63,7 +61,7 @@ class Inheritance:
         """
         if allocation not in self._ended:
             replica = self._state().allocations.get(allocation)
-            if replica is None or not self._may_inherit(replica):
+            if replica is None or not keeps_files(self._state(), self._state().spec_of(replica)):
                 return
             self._ended[allocation] = trio.Event()
             nursery.start_soon(self._inherit, replica)
@@ -74,22 +72,10 @@ class Inheritance:
         if allocation in self._ended:
             await self._ended[allocation].wait()
 
-    def _may_inherit(self, replica: Allocation) -> bool:
-        state = self._state()
-        if not keeps_files(state, state.spec_of(replica)):
-            return False
-        has_parcel = any(parcel.replica.service == replica.service for parcel in self._parcels.all())
-        return bool(
-            has_parcel or self._sources(replica) or running_predecessors(state, self._observed.statuses, replica)
-        )
-
-    def _sources(self, replica: Allocation) -> list[NodeId]:
-        state = self._state()
-        return nodes_to_ask(state, self._observed.statuses, self._observed.nodes, state.allocations[replica.id])
-
-    def _is_wanted(self, replica: Allocation) -> bool:
+    def _wanted(self, replica: Allocation) -> Allocation | None:
+        """Return the replica as the state has it now, unless it must stop."""
         present = self._state().allocations.get(replica.id)
-        return present is not None and present.desired is DesiredStatus.RUNNING
+        return present if present is not None and present.desired is DesiredStatus.RUNNING else None
 
     async def _inherit(self, replica: Allocation) -> None:
         try:
@@ -98,7 +84,7 @@ class Inheritance:
                     await self._attempt(replica)
                     return
                 except (OrcaError, OSError) as error:
-                    if not attempts_left and self._is_wanted(replica):
+                    if not attempts_left and self._wanted(replica):
                         self._report(replica, error.message if isinstance(error, OrcaError) else str(error))
                 await trio.sleep(_POLL_S)
         finally:
@@ -110,62 +96,52 @@ class Inheritance:
         self._record(EventKind.ALLOCATION_WARNED, message, Severity.WARNING, replica.service)
 
     async def _attempt(self, replica: Allocation) -> None:
+        # The replica has a saved layer of its own if its container had to be created again, or its removal has failed.
+        saved = self._layers.by_replica.get(replica.id)
+        if saved is not None:
+            await self._install(saved, replica)
+            return
+        if await self._docker.has_run(replica.id) or (found := await self._find_newest(replica)) is None:
+            return
+        node, saved = found
+        layer = (await self._docker.own_files(replica.id)).layer
+        if layer is not None and not await layers.is_inherited(layer):
+            await self._transfer.fetch(node, saved)
+            await self._install(saved, replica)
+
+    async def _install(self, saved: SavedLayer, replica: Allocation) -> None:
         own_files = await self._docker.own_files(replica.id)
-        layer = own_files.layer
-        if layer is None or own_files.has_run:
+        if own_files.layer is None or own_files.is_running:
             return
-        if await trio.to_thread.run_sync(layers.inherited_at_ms, layer) is not None:
-            return
-        if (found := await self._find_newest(replica)) is None:
-            return
-        node, parcel = found
-        await self._transfer.fetch(node, parcel)
-        await self._install(parcel, layer, self._state().spec_of(replica))
-
-    async def _install(self, parcel: Parcel, layer: Path, spec: ServiceSpec) -> None:
-        name = parcel.replica.id
-        async with self._parcels.lock(name):
-            if self._parcels.get(name) is None:
+        files = self._layers.files_of(saved.replica.id)
+        async with self._layers.lock(saved.replica.id):
+            if saved.replica.id not in self._layers.by_replica:
                 raise NotAvailableError("another replica has just taken them")
-            for target in restored_targets(self._state(), spec, parcel.replica):
-                await trio.to_thread.run_sync(retire_logs, self._parcels.files_of(name), target)
-            await layers.replace_layer(layer, self._parcels.files_of(name))
-            if parcel.has_data:
-                await layers.flush(layer)
-            await self._parcels.delete(name)
+            for target in restored_targets(self._state(), saved.replica):
+                await trio.to_thread.run_sync(retire_logs, files, target)
+            await layers.replace_layer(own_files.layer, files)
+            await self._layers.delete(saved.replica.id)
 
-    async def _find_newest(self, replica: Allocation) -> tuple[NodeId, Parcel] | None:
-        """Return the newest parcel and its node, once no predecessor is about to leave a newer one."""
-        if not self._is_wanted(replica):
-            return None
-        spec = self._state().spec_of(self._state().allocations[replica.id])
+    async def _find_newest(self, replica: Allocation) -> tuple[NodeId, SavedLayer] | None:
+        """Return the newest saved layer and its node, once no node is about to save a newer one."""
         began_at = trio.current_time()
-        stop_s = spec.drain_timeout_s + spec.stop_timeout_s + _STOP_MARGIN_S
-        stopped_by = began_at + stop_s
-        while self._is_wanted(replica):
-            if self._awaits_its_turn(replica):
-                stopped_by = trio.current_time() + stop_s
-            sources = self._sources(replica)
+        while (successor := self._wanted(replica)) is not None:
+            state, statuses, alive = self._state(), self._observed.statuses, self._observed.nodes
+            if starts_beside_predecessor(state, statuses, alive, successor):
+                return None  # any saved layer is older than the files of that one
+            sources = nodes_to_ask(state, statuses, alive, successor)
             offers = await ask_all(sources, lambda node: self._ask(node, replica), _PATIENCE_S)
-            offers[self._node] = await self._offers.offer(replica)
-            parcels = [(node, offer.parcel) for node, offer in offers.items() if offer.parcel is not None]
+            offers[self._node] = await self._transfer.offer(replica)
+            found = [(node, offer.layer) for node, offer in offers.items() if offer.layer is not None]
 
             waited_s = trio.current_time() - began_at
-            is_pending = any(offer.is_pending for offer in offers.values()) and trio.current_time() < stopped_by
+            is_pending = any(offer.is_pending for offer in offers.values()) and waited_s < _SAVING_S
             is_missing = any(node not in offers and waited_s < self._patience_s(node) for node in sources)
-            if not is_pending and (parcels or not is_missing):
+            if not is_pending and (found or not is_missing):
                 # Of two copies, the one on this node needs no transfer.
-                return max(parcels, key=lambda found: (found[1].age_key, found[0] == self._node), default=None)
+                return max(found, key=lambda offer: (offer[1].age_key, offer[0] == self._node), default=None)
             await trio.sleep(_POLL_S)
         return None
-
-    def _awaits_its_turn(self, replica: Allocation) -> bool:
-        """Return whether a predecessor that yields to `replica` has yet to be told to stop."""
-        for predecessor in predecessors(self._state(), self._state().allocations[replica.id]):
-            status = self._observed.statuses.get(predecessor.id)
-            if status is not None and status.yields_to == replica.id and self._is_wanted(predecessor):
-                return True
-        return False
 
     async def _ask(self, node: NodeId, replica: Allocation) -> Offer:
         """Ask a node, and give up as soon as gossip does."""
@@ -190,3 +166,15 @@ class Inheritance:
         if (facts := self._observed.nodes.get(node)) is None:
             return 0.0
         return _PATIENCE_S if facts.accepts_work else _PATIENCE_IF_SICK_S
+
+
+def retire_logs(layer: Path, target: str) -> None:
+    """Rename SQLite's logs beside a restored database at `target`, which they would corrupt. Blocks; raises OSError.
+
+    They are in the layer if the database is mounted as a single file.
+    """
+    path = layer.resolve() / target.lstrip("/")
+    absent = (FileNotFoundError, NotADirectoryError, safe_paths.UntrustedLinkError)
+    for name in (path.name + suffix for suffix in LOG_SUFFIXES):
+        with suppress(*absent), safe_paths.Directory(path.parent) as parent:
+            os.rename(name, f"{name}.before-restore", src_dir_fd=parent.descriptor, dst_dir_fd=parent.descriptor)

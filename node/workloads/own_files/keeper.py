@@ -1,134 +1,185 @@
-"""Connect the parts of this package to the runtime, and dispose of the parcels that nobody takes."""
+"""Save the layer of each container that is removed although its replica has a successor, and dispose of it later."""
 
 from collections.abc import Callable, Collection
 from contextlib import suppress
+from datetime import UTC, date, datetime, timedelta
 from typing import Final
 
 import structlog
 import trio
 
+from consensus.state.cluster import ClusterState
 from consensus.state.queries.services.succession import may_have_successor
 from node.cluster.setup import ClusterServices
 from node.feature import NodeContext
 from node.runtime.docker import DockerRuntime
+from node.runtime.docker.container.own_files import OwnFiles
+from node.workloads.own_files import layers
 from node.workloads.own_files.inheritance import Inheritance
-from node.workloads.own_files.offers import Offers
-from node.workloads.own_files.parcels import Parcels
-from node.workloads.own_files.policy import Fate, Parcel, fate_of, runs_containers
-from node.workloads.own_files.search import FileSearch
-from node.workloads.own_files.transfer import Transfer
-from orca.errors import InstanceNotFoundError, OrcaError
+from node.workloads.own_files.policy import Fate, SavedLayer, fate_of, replaced_when_away, runs_containers
+from node.workloads.own_files.saved_layers import SavedLayers
+from node.workloads.own_files.search import survey
+from node.workloads.own_files.transfer import Transfer, describe_container
+from orca.errors import InstanceNotFoundError, OrcaError, RuntimeFailedError
 from orca.model.events import EventKind, Severity
-from orca.model.ids import AllocationId, NodeId, display_name
-from orca.model.volumes.storage import local_volumes
+from orca.model.ids import AllocationId, NodeId, display_name, split_service_id
+from orca.model.replicas.allocation import Allocation
+from orca.model.replicas.own_files import SET_ASIDE_DAYS
 
 _log = structlog.get_logger("orca.reconciler")
 _SWEEP_S: Final = 5.0
+_POLL_S: Final = 0.05
 SEND_AHEAD_S: Final = 20.0
 """What is not sent by then stays on the host, which must not be kept from shutting down."""
 
 
 class FileKeeper:
-    """Implements the Docker runtime's `LayerKeeper`. `changed` is called when a replica's status has to change."""
+    """Implements the Docker runtime's `LayerKeeper`. `suspend` stops replicas without removing their containers."""
 
     def __init__(
         self,
         context: NodeContext,
         cluster: ClusterServices,
         docker: DockerRuntime,
-        search: FileSearch,
-        changed: Callable[[AllocationId], None],
+        suspend: Callable[[Collection[AllocationId]], None],
     ) -> None:
         self._context = context
         self._cluster = cluster
         self._docker = docker
-        self._search = search
-        self._parcels = Parcels(context.data_path)
-        self.offers = Offers(context, lambda: cluster.replica.state, docker, search, self._parcels, changed)
-        self.transfer = Transfer(cluster.mesh, lambda: cluster.replica.state, self.offers, self._parcels)
-        self._inheritance = Inheritance(
-            context, lambda: cluster.replica.state, docker, self._parcels, self.offers, self.transfer
-        )
+        self._suspend = suspend
+        self._layers = SavedLayers(context.data_path)
+        self.transfer = Transfer(cluster.mesh, self._state, context.observed, docker, self._layers)
+        self._inheritance = Inheritance(context, self._state, docker, self._layers, self.transfer)
         self._nursery: trio.Nursery | None = None
 
+    def _state(self) -> ClusterState:
+        return self._cluster.replica.state
+
     async def before_start(self, allocation: AllocationId) -> None:
-        """Give a container that has never run the files of its predecessor."""
+        """Give a new container the files of its predecessor."""
         assert self._nursery is not None, "the keeper starts before the reconciler"
         await self._inheritance.before_start(allocation, self._nursery)
 
     async def before_removal(self, allocation: AllocationId) -> None:
-        """Keep the files of a container for its successor."""
+        """Save the layer of a container for its successor. Raises OrcaError if its files would be lost."""
         await self._inheritance.wait(allocation)
-        with suppress(InstanceNotFoundError):
-            await self.offers.keep(allocation)
+        try:
+            with suppress(InstanceNotFoundError):
+                await self._save(allocation)
+        except OSError as error:
+            message = f"cannot save the files outside its volumes: {error}"
+            raise RuntimeFailedError(message, hint="free space in the node's data directory") from error
+
+    async def _save(self, allocation: AllocationId) -> None:
+        replica = self._state().allocations.get(allocation) or await describe_container(
+            self._docker, allocation, self._context.identity.node
+        )
+        if not may_have_successor(self._state(), replica):
+            return
+        own_files = await self._docker.own_files(allocation)
+        if own_files.is_running:
+            await self._docker.stop(allocation, 0)
+        layer = own_files.layer
+        if layer is None or not (own_files.has_run or await layers.is_inherited(layer)):
+            return
+        if not list(await trio.Path(layer).iterdir()):
+            return  # an earlier attempt to remove the container may have saved it
+
+        saved = await self._describe(replica, own_files)
+        # A copy to another file system may outlast the deadline of a removal, and would then never end.
+        with trio.CancelScope(shield=True):
+            async with self._layers.lock(allocation):
+                await self._layers.save(saved, layer)
+
+    async def _describe(self, replica: Allocation, own_files: OwnFiles, *, is_copy: bool = False) -> SavedLayer:
+        record = self._state().services.get(replica.service)
+        if record is None:
+            raise InstanceNotFoundError("its service has just been removed")
+        found = await survey(own_files, record.spec)
+        return SavedLayer(
+            replica=replica,
+            left_at_ms=self._context.clock.wall(),
+            has_data=bool(found.stray_files),
+            has_files=found.has_files,
+            is_movable=found.is_movable,
+            is_copy=is_copy,
+        )
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Run until cancelled."""
         async with trio.open_nursery() as self._nursery:
             task_status.started()
+            cleaned_on = None
             while True:
                 await trio.sleep(_SWEEP_S)
-                # A state that is still being replayed may lack a service.
-                for parcel in self._parcels.all() if self._cluster.changes.is_live else ():
-                    try:
-                        await self._dispose_of(parcel)
-                    except OSError as error:
-                        _log.warning("cannot dispose of a replica's files", reason=str(error))
+                if not self._cluster.changes.is_live:
+                    continue  # a state that is still being replayed may lack a service
+                today = datetime.fromtimestamp(self._context.clock.wall() / 1000, UTC).date()
+                try:
+                    for saved in list(self._layers.by_replica.values()):
+                        await self._dispose_of(saved, today)
+                    if cleaned_on != today:
+                        cleaned_on = today
+                        await self._layers.delete_expired(today)
+                except OSError as error:
+                    _log.warning("cannot dispose of a replica's files", reason=str(error))
 
-    async def _dispose_of(self, parcel: Parcel) -> None:
-        context, replica = self._context, parcel.replica
-        async with self._parcels.lock(replica.id):
-            if self._parcels.get(replica.id) is not parcel:
+    async def _dispose_of(self, saved: SavedLayer, today: date) -> None:
+        context, replica = self._context, saved.replica
+        async with self._layers.lock(replica.id):
+            if self._layers.by_replica.get(replica.id) is not saved:
                 return
-            state, observed = self._cluster.replica.state, context.observed
-            fate = fate_of(parcel, state, observed.statuses, observed.nodes, context.clock.wall())
+            fate = fate_of(
+                saved, self._state(), context.observed.statuses, context.observed.nodes, context.clock.wall()
+            )
+            if fate is Fate.KEEP:
+                return
             if fate is Fate.DELETE:
-                await self._parcels.delete(replica.id)
-            elif fate is Fate.SET_ASIDE:
-                directory = await self._parcels.set_aside(parcel)
-                message = (
-                    f"the files that {display_name(replica.service)}.{replica.slot + 1} had outside its volumes did "
-                    f"not reach its successor; they are in {directory} on {context.identity.name}"
-                )
-                context.record(EventKind.ALLOCATION_WARNED, message, Severity.WARNING, replica.service)
+                await self._layers.delete(replica.id)
+                return
+            last_day = today + timedelta(days=SET_ASIDE_DAYS) if fate is Fate.SET_ASIDE_FOR_A_TIME else None
+            directory = await self._layers.set_aside(saved, last_day)
+
+        period = "until you delete them" if last_day is None else f"for {SET_ASIDE_DAYS} days"
+        message = (
+            f"the files that {display_name(replica.service)}.{replica.slot + 1} had outside its volumes are set aside "
+            f"in {directory} on {context.identity.name}, {period}"
+        )
+        severity = Severity.WARNING if saved.has_data else Severity.INFO
+        context.record(EventKind.ALLOCATION_WARNED, message, severity, replica.service)
 
     async def send_ahead(self, staying: Collection[NodeId]) -> None:
-        """Give other nodes the data that successors may need while this host is off."""
-        nodes = self._context.observed.nodes
+        """Give other nodes the layers that successors may need while this host is off."""
+        state, nodes = self._state(), self._context.observed.nodes
         takers = sorted(node for node in staying if runs_containers(nodes[node]))
         if not takers:
             return
+        replicas = replaced_when_away(state, self._context.observed.statuses, self._context.identity.node)
+        self._suspend([replica.id for replica in replicas])
+
         with trio.move_on_after(SEND_AHEAD_S):
-            for parcel in (*self._parcels.all(), *await self._live_parcels()):
-                if parcel.has_data and parcel.is_movable and not parcel.is_taken:
-                    await self._send(parcel, takers)
+            async with trio.open_nursery() as nursery:
+                for replica in replicas:
+                    nursery.start_soon(self._send_container, replica, takers[0])
+                for saved in self._layers.by_replica.values():
+                    group = state.failover.get(split_service_id(saved.replica.service)[0])
+                    if group is not None and group.owner in takers and not saved.is_taken:
+                        nursery.start_soon(self._send, saved, group.owner)
 
-    async def _send(self, parcel: Parcel, takers: list[NodeId]) -> None:
-        record = self._cluster.replica.state.services.get(parcel.replica.service)
-        group = None if record is None else self._cluster.replica.state.failover.get(record.spec.project)
-        if group is not None and group.owner in takers:
-            node = group.owner
-        elif parcel.is_live:
-            node = takers[0]
-        else:
-            return  # no successor would ask another node for it
+    async def _send_container(self, replica: Allocation, node: NodeId) -> None:
+        """Send a copy of a container's layer once that has stopped. The container stays, for a quick return."""
+        statuses = self._context.observed.statuses
+        while replica.id in statuses and not statuses[replica.id].is_suspended:  # noqa: ASYNC110 - brief
+            await trio.sleep(_POLL_S)
+        with suppress(OrcaError):  # it has no container, or Docker has stopped
+            own_files = await self._docker.own_files(replica.id)
+            if own_files.has_run:
+                await self._send(await self._describe(replica, own_files, is_copy=True), node)
+
+    async def _send(self, saved: SavedLayer, node: NodeId) -> None:
+        if not saved.is_movable:
+            return
         try:
-            await self.transfer.send_ahead(node, parcel, SEND_AHEAD_S)
+            await self.transfer.send_ahead(node, saved, SEND_AHEAD_S)
         except OrcaError as error:
-            _log.warning("cannot send a replica's files ahead", allocation=parcel.replica.id, reason=error.message)
-
-    async def _live_parcels(self) -> list[Parcel]:
-        """Describe the containers that will be replaced on another node if this one stays away."""
-        state = self._cluster.replica.state
-        movable = []
-        for replica in state.allocation_table.of_node(self._context.identity.node).values():
-            spec = state.spec_of(replica)
-            if may_have_successor(state, replica) and not (spec.is_global or local_volumes(spec)):
-                movable.append(replica)
-
-        parcels = []
-        for replica in movable:
-            with suppress(OrcaError):  # it has no container, or Docker has stopped
-                survey = await self._search.survey(replica, await self._docker.own_files(replica.id))
-                parcels.append(Parcel.of(replica, survey, self._context.clock.wall(), is_live=True))
-        return parcels
+            _log.warning("cannot send a replica's files ahead", allocation=saved.replica.id, reason=error.message)

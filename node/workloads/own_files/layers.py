@@ -14,11 +14,7 @@ from typing import IO, Final, cast
 
 import trio
 
-from node.runtime.docker.container.own_files import in_search_thread, list_directory
-from node.workloads.own_files.survey import is_transient
 from orca.host.child_processes import helper_process, last_line, run_program
-from orca.model.replicas.own_files import MOVED_BYTES_MAX
-from orca.model.units import WallMs
 
 _MARKER: Final = "orca-inherited"
 """Beside a layer, so the container does not see it, and the engine deletes it with the container."""
@@ -30,16 +26,11 @@ _ATTRIBUTES: Final = (
     *("trusted.overlay.opaque", "trusted.overlay.redirect", "trusted.overlay.metacopy"),
 )
 _TAR: Final = ("tar", "--numeric-owner", "--xattrs", *(f"--xattrs-include={name}" for name in _ATTRIBUTES))
-_FILES_HAVE_CHANGED: Final = 1
-"""The exit code with which tar has still written a whole archive."""
 
 
-def inherited_at_ms(layer: Path) -> WallMs | None:
-    """Return when a layer was replaced by that of a predecessor, if it was. It blocks."""
-    try:
-        return WallMs(layer.with_name(_MARKER).stat().st_ctime_ns // 1_000_000)
-    except FileNotFoundError:
-        return None
+async def is_inherited(layer: Path) -> bool:
+    """Return whether a container's layer was replaced by that of a predecessor."""
+    return await trio.Path(layer.with_name(_MARKER)).exists()
 
 
 async def take_layer(layer: Path, target: Path) -> None:
@@ -49,7 +40,7 @@ async def take_layer(layer: Path, target: Path) -> None:
 
 
 async def replace_layer(layer: Path, source: Path) -> None:
-    """Make `source` the layer of a container that has never run. The caller deletes what is left of `source`."""
+    """Make `source` the layer of a stopped container. The caller deletes what is left of `source`."""
     await remove_trees(*await trio.Path(layer).iterdir())
     await _move(source, layer)
     await trio.Path(layer.with_name(_MARKER)).touch()
@@ -65,6 +56,7 @@ async def _move(source: Path, target: Path) -> None:
         partial = target.with_name(f"{target.name}.partial")
         await remove_trees(partial)
         await _run("cp", "--archive", "--reflink=auto", str(source), str(partial))
+        await flush(partial)  # the source is deleted next
         await trio.Path(partial).rename(target)
 
 
@@ -86,33 +78,16 @@ async def _run(*command: str) -> None:
 
 
 @asynccontextmanager
-async def archive_of(
-    layer: Path, disposable: Collection[str], *, is_live: bool
-) -> AsyncGenerator[AsyncIterable[bytes]]:
-    """Stream a layer. A cut-off stream raises at the end of the block.
-
-    Transient files stay behind if the layer is too large with them. They also do if it `is_live`, because the process
-    IDs and locks of a running app would keep its successor from starting.
-    """
-
-    def write_exclusions(exclusions: IO[bytes]) -> None:
-        listing = list_directory(layer, disposable)
-        excluded = [path.rstrip("/") for path in disposable]
-        if is_live or sum(file.size_bytes for file in listing.files) > MOVED_BYTES_MAX:
-            excluded += (file.path for file in listing.files if is_transient(file.path))
-        # Each line is one name, so a name with a line break would stand for other files.
-        exclusions.writelines(os.fsencode(f".{path}\n") for path in excluded if "\n" not in path)
-        exclusions.flush()
-
-    with tempfile.NamedTemporaryFile() as exclusions, tempfile.TemporaryFile() as errors:
-        await in_search_thread(lambda: write_exclusions(exclusions))
-        # tar finds the files by itself, and so follows no link that a running container puts in its way.
-        command = (*_TAR, "--create", "--sparse", "--format=posix", f"--directory={layer}")
-        command += ("--anchored", "--no-wildcards", f"--exclude-from={exclusions.name}", ".")
+async def archive_of(layer: Path, disposable: Collection[str]) -> AsyncGenerator[AsyncIterable[bytes]]:
+    """Stream a layer, without the paths that the user calls `disposable`. A cut-off stream raises at the end."""
+    exclusions = (f"--exclude=.{path.rstrip('/')}" for path in disposable)
+    command = (*_TAR, "--create", "--sparse", "--format=posix", f"--directory={layer}")
+    command += ("--anchored", "--no-wildcards", *exclusions, ".")
+    with tempfile.TemporaryFile() as errors:
         async with helper_process(command, stdin=subprocess.DEVNULL, stderr=errors) as process:
             assert process.stdout is not None
             yield cast("AsyncIterable[bytes]", process.stdout)
-            await _check(process, errors, (0, _FILES_HAVE_CHANGED))
+            await _check(process, errors)
 
 
 async def unpack(chunks: AsyncIterable[bytes], directory: Path) -> None:
@@ -125,10 +100,10 @@ async def unpack(chunks: AsyncIterable[bytes], directory: Path) -> None:
                 with suppress(trio.BrokenResourceError):  # its exit code tells whether it has failed
                     await process.stdin.send_all(chunk)
             await process.stdin.aclose()
-            await _check(process, errors, (0,))
+            await _check(process, errors)
 
 
-async def _check(process: trio.Process, errors: IO[bytes], good_codes: Collection[int]) -> None:
-    if await process.wait() not in good_codes:
+async def _check(process: trio.Process, errors: IO[bytes]) -> None:
+    if await process.wait():
         errors.seek(0)
         raise OSError(errors.readline().decode(errors="replace").strip())

@@ -3,7 +3,7 @@
 import enum
 import re
 from collections.abc import Mapping
-from typing import Final, Self
+from typing import Final
 
 import msgspec
 
@@ -16,66 +16,62 @@ from consensus.state.queries.services.succession import (
     may_have_successor,
     predecessors,
 )
-from node.workloads.own_files.survey import Survey
 from orca.model.ids import AllocationId, NodeId
 from orca.model.nodes.facts import NodeFacts
 from orca.model.replicas.allocation import Allocation, AllocationStatus, DesiredStatus, Phase
+from orca.model.restores.views import RestorePhase
 from orca.model.spec.rollout import UpdateOrder
 from orca.model.spec.service import RuntimeKind
 from orca.model.units import WallMs
-from orca.model.volumes.storage import local_volumes
+from orca.model.volumes.storage import local_volumes, written_volumes
 
 type Statuses = Mapping[AllocationId, AllocationStatus]
 
 TAKEN_KEPT_MS: Final = 300_000
-"""A parcel outlasts its transfer, in case the successor's host fails at once."""
+"""A layer outlasts its transfer, in case the successor's host fails at once."""
 
 
-class Parcel(msgspec.Struct, frozen=True, kw_only=True):
-    """The files that `replica` had at `left_at_ms`.
+class SavedLayer(msgspec.Struct, frozen=True, kw_only=True):
+    """The files that `replica` had when it stopped, at `left_at_ms`.
 
-    It `is_live` if the replica was still running. It `is_taken` once a successor has all of its data.
+    It `has_files` unless it has only directories and mount points. That it `has_data` is a guess, for reports only.
+    It `is_copy` if the container still exists on a host that has shut down. It `is_taken` once another node has it.
     """
 
     replica: Allocation
     left_at_ms: WallMs
     has_data: bool
+    has_files: bool = True
     is_movable: bool = True
-    is_live: bool = False
+    is_copy: bool = msgspec.field(default=False, name="is_live")
     is_taken: bool = False
 
     def __post_init__(self) -> None:
         if not re.fullmatch(r"[\w-]+", self.replica.id):  # it comes from another node, and names a directory
             raise ValueError("the replica's ID is invalid")
 
-    @classmethod
-    def of(cls, replica: Allocation, survey: Survey, now_ms: WallMs, *, is_live: bool = False) -> Self:
-        """Describe the files that `survey` has found."""
-        has_data = bool(survey.directories)
-        return cls(replica=replica, left_at_ms=now_ms, has_data=has_data, is_movable=survey.is_movable, is_live=is_live)
-
     @property
     def age_key(self) -> tuple[WallMs, bool, WallMs]:
-        """Sorts the parcels of one container, with the newest last."""
-        return self.replica.created_at_ms, not self.is_live, self.left_at_ms
+        """Sorts the layers of one container, with the newest last."""
+        return self.replica.created_at_ms, not self.is_copy, self.left_at_ms
 
 
 class Fate(enum.Enum):
-    """What becomes of a parcel."""
+    """What becomes of a saved layer."""
 
     KEEP = "keep"
     DELETE = "delete"
     SET_ASIDE = "set aside"
+    SET_ASIDE_FOR_A_TIME = "set aside for a time"
 
 
-def running_predecessors(state: ClusterState, statuses: Statuses, successor: Allocation) -> list[Allocation]:
-    """Return the predecessors that `successor` has to ask or wait for.
-
-    With stop-first, the scheduler has waited for all that it can reach. The others were lost.
-    """
+def starts_beside_predecessor(
+    state: ClusterState, statuses: Statuses, alive: Mapping[NodeId, NodeFacts], successor: Allocation
+) -> bool:
+    """Return whether a predecessor still runs. With stop-first, the scheduler has waited for all that it can reach."""
     if effective_order(state.spec_of(successor)) is UpdateOrder.STOP_FIRST:
-        return []
-    return _unfinished(state, statuses, successor)
+        return False
+    return any(replica.node in alive for replica in _unfinished(state, statuses, successor))
 
 
 def _unfinished(state: ClusterState, statuses: Statuses, successor: Allocation) -> list[Allocation]:
@@ -92,9 +88,7 @@ def nodes_to_ask(
     nodes = set(former_nodes(record, successor.template))
     nodes.update(replica.node for replica in predecessors(state, successor))
 
-    unfinished = _unfinished(state, statuses, successor)
-    running = running_predecessors(state, statuses, successor)
-    lost = {replica.node for replica in unfinished if replica not in running or replica.node not in alive}
+    lost = {replica.node for replica in _unfinished(state, statuses, successor)}
     if lost and not local_volumes(record.spec):
         # If its host was shut down, it has sent the files ahead, without knowing where they would be needed.
         nodes.update(node for node, facts in alive.items() if runs_containers(facts))
@@ -104,8 +98,10 @@ def nodes_to_ask(
 def may_read(state: ClusterState, node: NodeId, replica: Allocation) -> bool:
     """Return whether `node` runs a successor of `replica`. The files may have secrets that no other worker gets."""
     record = state.services.get(replica.service)
-    successors = (one for one in state.allocations_of(replica.service) if one.node == node)
-    return record is not None and any(is_same_container(record.spec, replica, one) for one in successors)
+    if record is None:
+        return False
+    replicas_there = (other for other in state.allocations_of(replica.service) if other.node == node)
+    return any(is_same_container(record.spec, replica, other) for other in replicas_there)
 
 
 def may_supply(state: ClusterState, node: NodeId, replica: Allocation) -> bool:
@@ -116,34 +112,71 @@ def may_supply(state: ClusterState, node: NodeId, replica: Allocation) -> bool:
     return node in former_nodes(record, replica.template) or may_read(state, node, replica)
 
 
+def can_reach(saved: SavedLayer, alive: Mapping[NodeId, NodeFacts], source: NodeId, target: NodeId) -> bool:
+    """Return whether a layer may go from one node to another. It may have programs that need its processor."""
+    architectures = {alive[node].architecture for node in (source, target) if node in alive}
+    return source == target or (saved.is_movable and len(architectures) <= 1)
+
+
+def replaced_when_away(state: ClusterState, statuses: Statuses, node: NodeId) -> list[Allocation]:
+    """Return the containers of `node` that get successors on other nodes if its host stays off."""
+    replicas = []
+    for replica in state.allocation_table.of_node(node).values():
+        spec = state.spec_of(replica)
+        stays = spec.is_global or local_volumes(spec) or spec.disconnect.replace_after_s is None
+        is_active = replica.desired is DesiredStatus.RUNNING and not is_terminal(statuses.get(replica.id))
+        if is_active and not stays and may_have_successor(state, replica):
+            replicas.append(replica)
+    return replicas
+
+
+def restored_targets(state: ClusterState, predecessor: Allocation) -> list[str]:
+    """Return where a service mounts the data that a restore has replaced since `predecessor` was placed."""
+    record = state.services.get(predecessor.service)
+    restore = None if record is None else state.restores.get(record.spec.project)
+    if record is None or restore is None or restore.phase is not RestorePhase.DONE:
+        return []
+    if restore.began_at_ms < predecessor.created_at_ms:
+        return []
+    replaced = {source.volume for source in restore.sources}
+    return [volume.mount.target for volume in written_volumes(record.spec, predecessor.slot) if volume.id in replaced]
+
+
 def runs_containers(facts: NodeFacts) -> bool:
-    """Return whether a node can store parcels."""
+    """Return whether a node can store layers."""
     return not facts.is_witness and any(runtime.kind is RuntimeKind.DOCKER for runtime in facts.runtimes)
 
 
 def fate_of(
-    parcel: Parcel, state: ClusterState, statuses: Statuses, alive: Mapping[NodeId, NodeFacts], now_ms: WallMs
+    saved: SavedLayer, state: ClusterState, statuses: Statuses, alive: Mapping[NodeId, NodeFacts], now_ms: WallMs
 ) -> Fate:
-    """Return what to do with a parcel now."""
-    if not may_have_successor(state, parcel.replica):
+    """Return what to do with a saved layer now."""
+    if not may_have_successor(state, saved.replica):
         return Fate.DELETE  # a deploy or a removal, in which Compose deletes the container too
-    if not _is_superseded(parcel, state, statuses, alive):
+    if not _is_superseded(saved, state, statuses, alive):
         return Fate.KEEP
-    if parcel.is_taken:
-        return Fate.KEEP if now_ms < parcel.left_at_ms + TAKEN_KEPT_MS else Fate.DELETE
-    # The container that a live parcel was copied from has the same files.
-    return Fate.SET_ASIDE if parcel.has_data and not parcel.is_live else Fate.DELETE
+    if saved.is_taken:
+        return Fate.KEEP if now_ms < saved.left_at_ms + TAKEN_KEPT_MS else Fate.DELETE
+    if saved.is_copy or not saved.has_files:
+        return Fate.DELETE
+
+    # A stateless replica leaves its files behind at every move, so they would fill the disk.
+    spec = state.services[saved.replica.service].spec
+    is_stateless = effective_order(spec) is UpdateOrder.START_FIRST and not local_volumes(spec)
+    return Fate.SET_ASIDE_FOR_A_TIME if is_stateless else Fate.SET_ASIDE
 
 
-def _is_superseded(parcel: Parcel, state: ClusterState, statuses: Statuses, alive: Mapping[NodeId, NodeFacts]) -> bool:
-    """Return whether a later run of the container has begun, with or without the parcel."""
-    spec = state.services[parcel.replica.service].spec
+def _is_superseded(
+    saved: SavedLayer, state: ClusterState, statuses: Statuses, alive: Mapping[NodeId, NodeFacts]
+) -> bool:
+    """Return whether a later run of the container has begun, with or without the layer."""
+    spec = state.services[saved.replica.service].spec
     for replica in state.allocations_of(spec.id):
         status = statuses.get(replica.id)
         if status is None or status.phase is not Phase.RUNNING or replica.node not in alive:
             continue
-        if replica.desired is not DesiredStatus.RUNNING or not is_same_container(spec, parcel.replica, replica):
+        if replica.desired is not DesiredStatus.RUNNING or not is_same_container(spec, saved.replica, replica):
             continue
-        if replica.id != parcel.replica.id or (status.started_at_ms or 0) > parcel.left_at_ms:
+        if replica.id != saved.replica.id or (status.started_at_ms or 0) > saved.left_at_ms:
             return True
     return False

@@ -1,37 +1,98 @@
-"""Search this node's containers for data outside their volumes, which no takeover or restore finds."""
+"""Report the data that this node's containers have outside their volumes, which no takeover or restore finds.
+
+Nearly every container writes something to its own file system, so the report leaves out what an app can probably do
+without. That is a guess, and must never decide which files are kept.
+"""
 
 import itertools
-from collections.abc import Callable
+import re
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
-from typing import Final
+from pathlib import PurePosixPath
+from typing import Final, NamedTuple
 
 import trio
 
 from consensus.state.cluster import ClusterState
 from node.core.state.observed_state import ObservedTable
 from node.runtime.docker import DockerRuntime
-from node.runtime.docker.container.own_files import OwnFiles, in_search_thread
-from node.store.lmdb_environment import Environment
-from node.store.start_ends import load_start_ends, save_start_ends
-from node.workloads.own_files.layers import inherited_at_ms
-from node.workloads.own_files.port_openings import PortOpenings
-from node.workloads.own_files.survey import START_MARGIN_MS, Start, Survey, end_of_start, survey_files
-from orca.errors import OrcaError, StoreFullError
-from orca.model.ids import AllocationId, NodeId
-from orca.model.replicas.allocation import Allocation, Phase
-from orca.model.spec.connectivity import joined_namespaces
+from node.runtime.docker.container.own_files import OwnFile, OwnFiles, in_search_thread
+from orca.errors import OrcaError
+from orca.model.ids import AllocationId, NodeId, ServiceId
+from orca.model.replicas.allocation import Allocation, AllocationStatus, Phase
+from orca.model.replicas.own_files import MOVED_BYTES_MAX, NAMED_FILES_MAX
 from orca.model.spec.service import RuntimeKind, ServiceSpec
 from orca.model.units import WallMs
+from orca.model.volumes.storage import image_mounts
 
 CHECK_S: Final = 5.0
+START_MS: Final = 30_000
+"""An entrypoint may write configuration for this long, and an app has created its usual files by then."""
 _ROUNDS_WITHOUT_FAILOVER: Final = 12
 """Without failover, the result only warns of a move, so one round in so many is enough."""
 _IDLE_FACTOR: Final = 100
 """After a search, the node pauses for this many times as long as that took."""
+_PATH_BYTES_MAX: Final = 100
+"""The status of a replica is sent to every node."""
+_TRANSIENT: Final = re.compile(
+    r"^/(run|var/run|var/lock|var/spool/cron)/|/\.?(tmp|temp|caches?|logs?)/|/__pycache__/|/_logs/"
+    r"|\.(log(\.\d+)?|pid|lock)$|/\.\w+_history$",
+    re.IGNORECASE,
+)
+_ACCOUNTS: Final = re.compile(r"/etc/g?shadow-?")
+"""Entrypoints create their user at every first start."""
+
+
+class Survey(NamedTuple):
+    """Some of the `stray_files` that look like data, and whether the layer `has_files` of any kind."""
+
+    stray_files: tuple[str, ...] = ()
+    has_files: bool = False
+    is_movable: bool = True
+
+
+async def survey(own_files: OwnFiles, spec: ServiceSpec) -> Survey:
+    """Describe what a container has outside its volumes now."""
+
+    def search() -> Survey:
+        listing = own_files.list_files(disposable_paths(spec))
+        is_small = listing.is_whole and listing.disk_bytes <= MOVED_BYTES_MAX
+        stray_files = name_stray_files(listing.files, own_files.start_times_ms)
+        return Survey(stray_files, listing.has_files, is_movable=is_small and own_files.layer is not None)
+
+    return await in_search_thread(search)
+
+
+def name_stray_files(files: Iterable[OwnFile], start_times_ms: Sequence[WallMs]) -> tuple[str, ...]:
+    """Return the first of the files that look like data, with one more than a message names if there are more."""
+    paths = [file.path for file in files if _looks_like_data(file, start_times_ms)]
+    paths.sort(key=lambda path: (path.count("/"), path))
+
+    # Directories take turns, so that years of uploads do not hide a database elsewhere.
+    directories: dict[tuple[str, ...], list[str]] = {}
+    for path in paths:
+        directories.setdefault(tuple(path.split("/")[1:-1][:3]), []).append(path)
+    in_turns = filter(None, itertools.chain.from_iterable(itertools.zip_longest(*directories.values())))
+    named = itertools.islice(in_turns, NAMED_FILES_MAX + 1)
+    return tuple(path.encode(errors="replace")[:_PATH_BYTES_MAX].decode(errors="ignore") for path in named)
+
+
+def _looks_like_data(file: OwnFile, start_times_ms: Sequence[WallMs]) -> bool:
+    if not file.size_bytes or file.is_of_image or _TRANSIENT.search(file.path):
+        return False
+    is_secret = not (file.is_public or _ACCOUNTS.fullmatch(file.path))
+    is_from_start = any(0 <= file.changed_at_ms - started_ms <= START_MS for started_ms in start_times_ms)
+    is_configuration = file.path.startswith("/etc/") and is_from_start and not is_secret
+    return not is_configuration
+
+
+def disposable_paths(spec: ServiceSpec) -> tuple[str, ...]:
+    """Return the paths that the user can do without. A deploy changes them without replacing the replica."""
+    return () if spec.failover is None else spec.failover.disposable
 
 
 class FileSearch:
-    """Searches the replicas on `node`, and calls `changed` when it finds something else."""
+    """Searches the replicas on `node`, and calls `changed` when the status of one has to follow."""
 
     def __init__(
         self,
@@ -40,56 +101,43 @@ class FileSearch:
         observed: ObservedTable,
         changed: Callable[[AllocationId], None],
         wall: Callable[[], WallMs],
-        environment: Environment,
     ) -> None:
         self._node = node
         self._state = state
         self._observed = observed
         self._changed = changed
         self._wall = wall
-        self._environment = environment
-        self._start_ends = load_start_ends(environment)
-        self._openings = PortOpenings(wall, watch_s=START_MARGIN_MS / 1000)
-        self.surveys: dict[AllocationId, Survey] = {}
+        self._surveys: dict[AllocationId, Survey] = {}
+        self._last_reported: dict[ServiceId, tuple[str, ...]] = {}
 
-    def note_start(self, allocation: AllocationId, spec: ServiceSpec) -> None:
-        """Note that a replica has just started."""
-        # A container that shares another's network would seem to listen from its first moment.
-        if spec.fails_over and _is_watched(spec) and "network" not in joined_namespaces(spec):
-            self._openings.begin(allocation)
+    def result_for(self, status: AllocationStatus) -> Survey:
+        """Return what a replica is known or expected to have.
 
-    def forget(self, allocation: AllocationId) -> None:
-        """Note that a replica has been removed."""
-        self._openings.forget(allocation)
+        A new replica has yet to write what its predecessors had. Its project must not seem protected until then.
+        """
+        if status.allocation in self._surveys:
+            return self._surveys[status.allocation]
+        record = self._state().services.get(status.service)
+        if record is None or status.service not in self._last_reported:
+            return Survey()
+
+        # The deploy that has replaced the replica may have been the fix.
+        targets = [mount.target for mount in (*record.spec.mounts, *image_mounts(record.spec, 0))]
+        covered = (*targets, *disposable_paths(record.spec))
+        paths = self._last_reported[status.service]
+        return Survey(tuple(path for path in paths if not any(map(PurePosixPath(path).is_relative_to, covered))))
 
     async def run(self, docker: DockerRuntime) -> None:
         """Run until cancelled."""
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._openings.run, docker)
-            await self._search(docker)
-
-    async def survey(self, replica: Allocation, own_files: OwnFiles) -> Survey:
-        """Classify the files that a replica has now."""
-        noticed_at_ms, ended_at_ms = await self._start_of(replica.id)
-        disposable = disposable_paths(self._state(), replica)
-        layer = own_files.layer
-
-        def search() -> Survey:
-            listing = own_files.list_files(disposable)
-            start = Start(noticed_at_ms, ended_at_ms, None if layer is None else inherited_at_ms(layer))
-            return survey_files(listing.files, start, can_be_copied=layer is not None and listing.is_whole)
-
-        return await in_search_thread(search)
-
-    async def _search(self, docker: DockerRuntime) -> None:
         for round_number in itertools.count():
             began_at = trio.current_time()
             replicas = dict(self._state().allocation_table.of_node(self._node))
-            self.surveys = {name: self.surveys[name] for name in replicas if name in self.surveys}
+            self._surveys = {name: self._surveys[name] for name in replicas if name in self._surveys}
             is_full_round = round_number % _ROUNDS_WITHOUT_FAILOVER == 0
             for replica in replicas.values():
                 with suppress(OrcaError):  # the container has gone, or Docker is down
                     await self._check(docker, replica, is_full_round=is_full_round)
+            self._remember_reports()
 
             took_s = trio.current_time() - began_at
             await trio.sleep(min(max(CHECK_S, took_s * _IDLE_FACTOR), 300))
@@ -99,50 +147,25 @@ class FileSearch:
         record = self._state().services.get(replica.service)
         if status is None or record is None or status.phase is not Phase.RUNNING or not status.is_ready:
             return
-        if not (record.spec.fails_over or is_full_round):
+        spec = record.spec
+        if spec.runtime is not RuntimeKind.DOCKER or spec.is_job or not (spec.fails_over or is_full_round):
             return
 
-        found = Survey()
-        if _is_watched(record.spec):
-            found = await self.survey(replica, await docker.own_files(replica.id))
-        # The status changes with the same files too, if a deploy has turned failover on.
-        if found.directories or found != self.surveys.get(replica.id, Survey()):
-            self.surveys[replica.id] = found
-            self._changed(replica.id)
+        found = await survey(await docker.own_files(replica.id), spec)
+        is_starting = self._wall() < (status.started_at_ms or 0) + START_MS
+        if found.stray_files or not is_starting or replica.id in self._surveys:
+            self._surveys[replica.id] = found
+        self._changed(replica.id)
 
-    async def _start_of(self, allocation: AllocationId) -> tuple[WallMs, WallMs]:
-        """Return when the latest run began, and when its start ends. Without a status, it is taken to end now."""
-        status = self._observed.statuses.get(allocation)
-        if status is None or status.started_at_ms is None:
-            return self._wall(), self._wall()
-        ready_since_ms = status.ready_since_ms or status.started_at_ms
-        return status.started_at_ms, await self._start_end(allocation, status.started_at_ms, ready_since_ms)
-
-    async def _start_end(self, allocation: AllocationId, started_at_ms: WallMs, ready_since_ms: WallMs) -> WallMs:
-        """Return when the present run's start ends, and store that once it is past.
-
-        A replica becomes ready again after a failed health check and after a restart of the daemon. That must not
-        extend its start, or what clients have stored meanwhile would no longer be reported.
-        """
-        stored_ms = self._start_ends.get(allocation)
-        if stored_ms is not None and stored_ms >= started_at_ms:
-            return stored_ms
-
-        ended_ms = end_of_start(started_at_ms, ready_since_ms, self._openings.opened_at_ms.get(allocation))
-        if ended_ms <= self._wall():
-            present = set(self._state().allocation_table.of_node(self._node))
-            self._start_ends = {one: end_ms for one, end_ms in self._start_ends.items() if one in present}
-            self._start_ends[allocation] = ended_ms
-            with suppress(StoreFullError):  # the search goes on with the time that is in memory
-                await save_start_ends(self._environment, self._start_ends)
-        return ended_ms
-
-
-def disposable_paths(state: ClusterState, replica: Allocation) -> tuple[str, ...]:
-    """Return the paths that the user can do without. A deploy changes them without replacing the replica."""
-    record = state.services.get(replica.service)
-    return () if record is None or record.spec.failover is None else record.spec.failover.disposable
-
-
-def _is_watched(spec: ServiceSpec) -> bool:
-    return spec.runtime is RuntimeKind.DOCKER and not spec.is_job
+    def _remember_reports(self) -> None:
+        """Note what any node reports of each project that fails over, because the next replica may be placed here."""
+        state = self._state()
+        reported = {}
+        for record in state.service_table.of_projects(*state.failover):
+            statuses = (self._observed.statuses.get(name) for name in state.allocation_table.of_service(record.id))
+            running = [status for status in statuses if status is not None and status.phase is Phase.RUNNING]
+            if running:
+                reported[record.id] = max((status.stray_files for status in running), key=len)
+            elif record.id in self._last_reported:
+                reported[record.id] = self._last_reported[record.id]
+        self._last_reported = reported

@@ -6,6 +6,7 @@ flight:
     prepare → launch (create, start, look up endpoints) → running
     running → exit → launch again, immediately the first time, then with exponential backoff
     running → drain → stop → remove, once its desired status is stopped
+    running → drain → stop → launch again, if its instance is kept and it is placed again, as in a restart
     running → stop → launch again, if its permit suspends it for a while
 
 Safety rules:

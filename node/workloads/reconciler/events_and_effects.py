@@ -53,10 +53,14 @@ class Tick(_Value, frozen=True):
 
 
 class AssignmentsChanged(_Value, frozen=True):
-    """All assignments of this node. `is_trusted`: they come from a loaded state, not an empty one."""
+    """All assignments of this node. `is_trusted`: they come from a loaded state, not an empty one.
+
+    The instances of the `kept` allocations stay once they have stopped, because they will be assigned again.
+    """
 
     assignments: tuple[Assignment, ...]
     is_trusted: bool = True
+    kept: frozenset[AllocationId] = frozenset()
 
 
 class InstancesListed(_Value, frozen=True):

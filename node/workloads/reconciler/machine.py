@@ -40,6 +40,7 @@ from node.workloads.reconciler.replica_state import (
     exit_event_of,
     is_earlier_exit,
     is_other_run,
+    mark_kept,
     mark_running,
 )
 from node.workloads.reconciler.replica_table import ReplicaTable
@@ -77,6 +78,7 @@ class Reconciler:
         self._failures = FailureHandler(self._table, config, rng)
         self._listings = Listings()
         self._assigned: dict[AllocationId, Assignment] = {}
+        self._kept: frozenset[AllocationId] = frozenset()
         self._is_trusted = False
 
     # -------------------------------------------------------------- interface
@@ -136,21 +138,26 @@ class Reconciler:
             )
             if status is not None and status.phase is Phase.STOPPED:
                 assert replica.must_end, f"{replica.name} is reported as stopped but should run"
-                assert replica.instance is None, f"{replica.name} is reported as stopped but still exists"
+                assert replica.instance is None or replica.was_kept, (
+                    f"{replica.name} is reported as stopped but still exists"
+                )
 
     # ---------------------------------------------------------- desired state
 
     def _on_assignments(self, event: AssignmentsChanged) -> None:
         before = self._assigned
         self._assigned = {one.allocation.id: one for one in event.assignments}
+        kept_before = self._kept
         if event.is_trusted:
             self._is_trusted = True
+            self._kept = event.kept
             self._forget_ended()
         else:
             # An untrusted state cannot remove assignments.
             self._assigned = before | self._assigned
         for allocation, assignment in self._assigned.items():
-            if before.get(allocation) != assignment:
+            is_released = allocation in kept_before and allocation not in self._kept
+            if before.get(allocation) != assignment or is_released:
                 self._assign(assignment)
         for replica in [one for one in self._table.allocations.values() if one.id not in self._assigned]:
             if replica.assignment is not None:
@@ -172,6 +179,8 @@ class Reconciler:
         if replica is None:
             replica = AllocationState(id=allocation.id, kind=assignment.spec.runtime, assignment=None, status=None)
             self._table.allocations[replica.id] = replica
+        elif replica.assignment is not None and replica.assignment.allocation.created_at_ms != allocation.created_at_ms:
+            self._table.drop(replica)  # it was forgotten and placed again while this node was behind
         before, replica.assignment = replica.assignment, assignment
         if replica.status is None:
             fresh = AllocationStatus(
@@ -381,6 +390,10 @@ class Reconciler:
             self._end(replica)
             return
         self._table.stop_probes(replica)
+        if replica.id in self._kept and not replica.is_running:
+            mark_kept(replica)
+            self._report_end(replica)
+            return
         if not replica.is_over:
             self._table.report(replica, phase=Phase.STOPPING, is_ready=False, reason="")
         if not replica.is_running:
@@ -399,7 +412,11 @@ class Reconciler:
         """Finish an allocation whose instance is gone."""
         if replica.assignment is None:
             del self._table.allocations[replica.id]
-        elif not replica.is_over:
+        else:
+            self._report_end(replica)
+
+    def _report_end(self, replica: AllocationState) -> None:
+        if replica.assignment is not None and not replica.is_over:
             why = replica.assignment.permit.why if replica.is_permit_revoked else ""
             self._table.report(replica, phase=Phase.STOPPED, is_ready=False, reason=why, endpoints=())
             message = f"{replica.name} has stopped" + (f": {why}" if why else "")
@@ -510,7 +527,7 @@ class Reconciler:
         if event.action is Action.LAUNCH:
             replica.restart_reason = ""
         replica.launched_at = self._table.now
-        replica.is_drained = replica.is_exit_unexplained = False
+        replica.is_drained = replica.is_exit_unexplained = replica.was_kept = False
         mark_running(replica, is_new_run=event.action is Action.LAUNCH)
         self._table.report(replica, has_failed_to_start=False, is_displaced=False)
         if replica.early_exit or event.has_ended:

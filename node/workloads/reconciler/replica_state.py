@@ -17,7 +17,8 @@ class AllocationState(msgspec.Struct, kw_only=True):
     this or the previous run was reported during an action. `is_unsure`: the instance's state is unknown, so nothing is
     done before the next listing. `may_have_run`: it was or may have been started, and that run's exit has not been
     handled. `touched` is the last step that updated the instance; an older listing must not override it.
-    `is_exit_unexplained`: the restart policy needs to know what caused the last exit.
+    `is_exit_unexplained`: the restart policy needs to know what caused the last exit. `was_kept`: it has ended
+    without the removal of its instance.
     """
 
     id: AllocationId
@@ -33,6 +34,7 @@ class AllocationState(msgspec.Struct, kw_only=True):
     touched: int = 0
     is_prepared: bool = False
     is_drained: bool = False
+    was_kept: bool = False
     has_probes: bool = False
     has_served: bool = False
     deaths: int = 0
@@ -139,6 +141,16 @@ def is_earlier_exit(before: Instance | None, now: Instance) -> bool:
     if before is None or before.state is not InstanceState.EXITED or now.state is not InstanceState.EXITED:
         return False
     return not is_other_run(before, now) and (now.exit_code != 0 or before.exit_code == 0)
+
+
+def mark_kept(replica: AllocationState) -> None:
+    """Record that a stopped instance stays. Its next start is judged like that of a new one."""
+    replica.was_kept = True
+    replica.may_have_run = False
+    replica.is_exit_unexplained = False
+    replica.has_served = False
+    replica.deaths = 0
+    replica.restart_reason = ""
 
 
 def mark_running(replica: AllocationState, *, is_new_run: bool) -> None:

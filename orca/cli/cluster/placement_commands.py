@@ -258,14 +258,14 @@ async def drain_command(  # noqa: PLR0913 - one parameter per option
 async def _warn_of_unreplicated_data(client: NodeClient, name: str, console: Console) -> None:
     from orca.cli.output.text_layout import clean
     from orca.errors import NotFoundError
-    from orca.messages.move_warnings import move_warnings
+    from orca.messages.move_warnings import drain_warnings
 
     try:
         node = (await client.node_care(name)).node
     except NotFoundError:
         return  # the leader decides: it may know a node that has only just joined
     reply = await client.services()
-    for warning in move_warnings(reply.failover, reply.services, [node]):
+    for warning in drain_warnings(reply.failover, reply.services, node):
         console.warning(clean(warning))
 
 

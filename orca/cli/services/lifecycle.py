@@ -135,14 +135,19 @@ async def start_command(
 @subcommand(
     "restart",
     names_argument(),
-    option("--fresh", "is_fresh", is_flag=True, help="Delete the files that the replicas wrote outside volumes."),
+    option(
+        "--fresh",
+        "is_fresh",
+        is_flag=True,
+        help="Use new containers, without the files that the old ones wrote outside volumes.",
+    ),
     *wait_options(),
     examples=["orca restart web"],
 )
 async def restart_command(
     session: Session, names: Sequence[str], is_detached: bool, timeout_s: float | None, is_fresh: bool = False
 ) -> int:
-    """Replace all replicas."""
+    """Restart all replicas."""
     from orca.commands.restart import restart_services
 
     return await run_change(

@@ -119,7 +119,7 @@ class RollbackRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_
 
 
 class RestartRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """Replaces all replicas. If it `is_fresh`, the new ones lack the files that the old wrote outside their volumes."""
+    """Restarts all replicas. If it `is_fresh`, they get new containers, without the files outside their volumes."""
 
     is_fresh: bool = False
     request_id: RequestId | None = None

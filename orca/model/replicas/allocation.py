@@ -92,11 +92,10 @@ class AllocationStatus(msgspec.Struct, frozen=True, kw_only=True):
     `container` is the short ID of a container with volumes, which is its hostname unless it was given one.
     `lacks_shell` means that a Redis runs as written, because its image cannot run the script for its append-only file.
     `has_failed_to_start` means that the runtime has refused or timed out its last start, before the app's code ran.
-    `stray_directories` have data, although they are outside the volumes. They are set only if the service fails over.
-    `is_suspended` means that an update has stopped its instance, and will start that very instance again.
+    `stray_files` are some of the files outside its volumes that look like data.
+    `is_suspended` means that an update or a shutdown has stopped its instance, and will start that very instance again.
     `is_displaced` means that it waits to start again, because the service whose namespace it shares was restarted.
     `has_immovable_files` means that its data outside the volumes would not reach a successor on another node.
-    `yields_to` is a successor that waits for that data, and so for this replica to stop.
     """
 
     allocation: AllocationId
@@ -123,8 +122,7 @@ class AllocationStatus(msgspec.Struct, frozen=True, kw_only=True):
     container: str = ""
     lacks_shell: bool = False
     has_failed_to_start: bool = False
-    stray_directories: tuple[str, ...] = ()
+    stray_files: tuple[str, ...] = msgspec.field(default=(), name="stray_directories")
     is_suspended: bool = False
     is_displaced: bool = False
     has_immovable_files: bool = False
-    yields_to: AllocationId | None = None

@@ -41,6 +41,7 @@ class AllocationView(View, frozen=True):
     `is_unknown` means that its node cannot observe it, because the runtime is unavailable.
     `is_displaced` means that it waits to start again, because the service whose namespace it shares was restarted.
     `has_immovable_files` means that its data outside its volumes would not reach a successor on another node.
+    `files_left_in_a_drain` names such data of a replica that moves only after its successor has started.
     """
 
     id: AllocationId
@@ -68,6 +69,7 @@ class AllocationView(View, frozen=True):
     is_unknown: bool = False
     is_displaced: bool = False
     has_immovable_files: bool = False
+    files_left_in_a_drain: tuple[str, ...] = ()
 
 
 class RolloutView(View, frozen=True):

@@ -7,6 +7,7 @@ from typing import Final
 from consensus.scheduler.context import SchedulingContext
 from consensus.scheduler.moves.volume_moves import target_refusal
 from consensus.state.cluster import ClusterState
+from consensus.state.queries.services.succession import restarted_template
 from consensus.state.commands import AcceptEmptyVolumes, DrainNode, PutServices, RestartService
 from consensus.state.commands.volume_transfers import (
     CancelMove,
@@ -189,5 +190,5 @@ class VolumeOperator(OperatorBase):
 
     def _restart(self, situation: SchedulingContext) -> None:
         if (record := situation.state.services.get(self._rng.pick(self.services))) is not None:
-            template = f"{record.current.template.partition('+')[0]}+{len(self.commands)}"
+            template = restarted_template(situation.state, record.current.template, str(len(self.commands)))
             self._submit(RestartService(service=record.id, template=template, **self._stamp()), [record.id], "restart")

@@ -22,6 +22,7 @@ from consensus.state.commands import (
     StopService,
 )
 from consensus.state.commands.base import SCHEMA
+from consensus.state.queries.services.succession import restarted_template
 from orca.model.ids import LogIndex, ProjectName, RequestId, ServiceId, ServiceName, SpecRevision
 from orca.model.spec.rollout import DeploySpec
 from orca.model.spec.service import ContainerImage, PortSpec, ServiceSpec, template_of
@@ -107,6 +108,11 @@ class Cluster:
         record = self.state.services.get(ServiceId(service))
         base = "none" if record is None else record.current.template.partition("+")[0]
         return self.apply(RestartService(service=ServiceId(service), template=f"{base}+n{self.index}", **self._stamp()))
+
+    def restart_in_place(self, service: str) -> Outcome:
+        """Like `orca restart`, whereas `restart` is `orca restart --fresh`."""
+        template = restarted_template(self.state, self.state.services[service].current.template, f"n{self.index}")
+        return self.apply(RestartService(service=ServiceId(service), template=template, **self._stamp()))
 
     def roll_back(self, service: str, to: int) -> Outcome:
         return self.apply(RollbackService(service=ServiceId(service), to=SpecRevision(to), **self._stamp()))

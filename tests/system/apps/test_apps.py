@@ -193,7 +193,7 @@ def test_status_reports_data_outside_the_volumes_only_for_listed_apps(cluster, g
     control.client.write_some(group.control_address())
     control.orca("exec", f"control/{control.app.service}", "--", "sh", "-c", "echo order >/srv/order")
     wait_for(lambda: is_reported(control), "the control's file is reported")
-    assert "outside its volumes, in /srv" in status_text(cluster)
+    assert "outside its volumes (/srv/order)" in status_text(cluster)
 
     group.run_step("status", check, group.deployed)
 

@@ -1,4 +1,4 @@
-"""Replace the replicas of services that asked to be restarted together with a dependency."""
+"""Restart the replicas of services that asked to be restarted together with a dependency."""
 
 from collections import defaultdict
 from collections.abc import Collection, Iterable
@@ -37,7 +37,7 @@ def restart_dependents(
     replaced: Collection[ServiceId],
     command: Change,
 ) -> dict[ServiceId, ServiceChange]:
-    """Give new replicas to the `candidates` that follow a `replaced` service. They wait for it as on a first start."""
+    """Restart the `candidates` that follow a `replaced` service. They wait for it as on a first start."""
     specs = [state.services[one].spec for one in candidates if not state.services[one].is_stopped]
     changes = {}
     for service, leader in dependents_to_restart(specs, replaced).items():

@@ -1,47 +1,47 @@
 """Decide which replicas take over the files that another one has written outside its volumes.
 
-Compose keeps a container until its configuration changes. Orca replaces it more often: in a restart, a move and a
-switchover. Replicas of one slot that have the same *container key* stand for one such container.
+Compose keeps a container until its configuration changes. Replicas of one slot that have the same *container key* stand
+for one such container. A restart keeps that very container (`kept_containers`), and a move carries its files.
 """
 
 from collections.abc import Iterable
-from typing import Final
 
 from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
-from consensus.state.records.services import FormerNodes, ServiceRecord
+from consensus.state.records.services import RESTART_MARK, FormerNodes, ServiceRecord, container_key
 from consensus.state.schema_changes import SchemaChange
 from orca.model.ids import NodeId
 from orca.model.replicas.allocation import Allocation, DesiredStatus
 from orca.model.spec.service import ContainerImage, ServiceSpec
 
-_RESTART_MARK: Final = "+restart-"
-
-
-def container_key(template: str) -> str:
-    """Return the part of a template that a restart does not change."""
-    return template.partition(_RESTART_MARK)[0]
-
 
 def restarted_template(state: ClusterState, template: str, tag: str) -> str:
-    """Return a template that replaces the replicas of `template`, and keeps their files. `tag` makes it unique."""
+    """Return a template that restarts the replicas of `template`. `tag` makes it unique."""
     if state.schema < SchemaChange.OWN_FILES:
         return f"{template.partition('+')[0]}+{tag}"
-    return f"{container_key(template)}{_RESTART_MARK}{tag}"
+    return f"{container_key(template)}{RESTART_MARK}{tag}"
 
 
 def keeps_files(state: ClusterState, spec: ServiceSpec) -> bool:
     """Return whether the replicas of `spec` pass their files on. Orca rebuilds a database's member by itself."""
-    is_writable = isinstance(spec.source, ContainerImage) and not spec.source.read_only
-    return state.schema >= SchemaChange.OWN_FILES and is_writable and not spec.is_job and spec.postgres is None
+    if not isinstance(spec.source, ContainerImage) or spec.is_job or spec.postgres is not None:
+        return False
+    if spec.source.read_only:
+        return state.schema >= SchemaChange.KEPT_CONTAINERS
+    return state.schema >= SchemaChange.OWN_FILES
+
+
+def container_position(spec: ServiceSpec, replica: Allocation) -> NodeId | int:
+    """Return what tells the containers of a service apart: the slot, or for a global service the node."""
+    return replica.node if spec.is_global else replica.slot
 
 
 def is_same_container(spec: ServiceSpec, earlier: Allocation, later: Allocation) -> bool:
     """Return whether two replicas of `spec` stand for the same container."""
     if earlier.service != later.service or container_key(earlier.template) != container_key(later.template):
         return False
-    return earlier.node == later.node if spec.is_global else earlier.slot == later.slot
+    return container_position(spec, earlier) == container_position(spec, later)
 
 
 def predecessors(state: ClusterState, successor: Allocation) -> list[Allocation]:

@@ -9,17 +9,25 @@ from collections import deque
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from datetime import datetime
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 import trio
 
 from node.runtime.docker.container.writable_layer import image_layers
+from node.runtime.docker.engine.response_parser import time_ns
 from orca.model.units import WallMs
 
 ENTRIES_MAX: Final = 200_000
 """The search ends after so many files and directories."""
+_ENGINE_MOUNTS: Final = (
+    "/.dockerenv",
+    "/etc/hostname",
+    "/etc/hosts",
+    "/etc/resolv.conf",
+    "/sbin/docker-init",
+    "/usr/sbin/docker-init",
+)
 _THREADS: Final = trio.CapacityLimiter(2)
 """A hung file system keeps each thread that reads it, and must not take those that the rest of the node needs."""
 
@@ -38,10 +46,15 @@ class OwnFile(NamedTuple):
 
 
 class Listing(NamedTuple):
-    """The files that a search has found, and whether it has seen all of them."""
+    """The regular files that a search has found, the space that they take, and whether it has seen all of them.
+
+    It `has_files` if there is anything but directories and mount points, such as a link or the record of a deletion.
+    """
 
     files: tuple[OwnFile, ...] = ()
     is_whole: bool = True
+    has_files: bool = False
+    disk_bytes: int = 0
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -61,10 +74,17 @@ class OwnFiles:
         """Whether the container has ever started."""
         return bool(self.container["State"].get("Status") != "created")
 
+    @property
+    def start_times_ms(self) -> tuple[WallMs, ...]:
+        """When the container was created, and when it last started."""
+        times = (self.container["Created"], self.container["State"]["StartedAt"])
+        return tuple(WallMs(time_ns(time) // 1_000_000) for time in times)
+
     def list_files(self, skipped: Collection[str] = ()) -> Listing:
         """Return the files, except for those in the `skipped` directories. It blocks; see `in_search_thread`."""
         if self.layer is not None:
-            return list_directory(self.layer, skipped, image_layers(self.container))
+            mount_points = [mount["Destination"] for mount in self.container.get("Mounts") or ()]
+            return list_directory(self.layer, skipped, image_layers(self.container), (*mount_points, *_ENGINE_MOUNTS))
 
         # Other storage drivers mix the container's files with those of its image.
         process = Path("/proc", str(self.container["State"].get("Pid")))
@@ -77,7 +97,7 @@ class OwnFiles:
             return Listing()
         mount_points = [os.fsdecode(line.split()[4]) for line in mounts.splitlines()]
         listing = list_directory(process / "root", (*mount_points, *skipped))
-        created_at_ms = datetime.fromisoformat(self.container["Created"]).timestamp() * 1000
+        created_at_ms = self.start_times_ms[0]
         return listing._replace(files=tuple(file for file in listing.files if file.changed_at_ms >= created_at_ms))
 
 
@@ -86,29 +106,37 @@ async def in_search_thread[T](search: Callable[[], T]) -> T:
     return await trio.to_thread.run_sync(search, abandon_on_cancel=True, limiter=_THREADS)
 
 
-def list_directory(top: Path, skipped: Collection[str], image: Sequence[str] = ()) -> Listing:
+def list_directory(
+    top: Path, skipped: Collection[str], image: Sequence[str] = (), mount_points: Collection[str] = ()
+) -> Listing:
     """Return the regular files below `top`, without following links. `image` has the layers below it, topmost first."""
     skipped_paths = {path.rstrip("/") for path in skipped}
     files: list[OwnFile] = []
     directories = deque([("", image)])
     entries_seen = 0
+    disk_bytes = 0
+    has_files = False
     while directories:
         directory, layers = directories.popleft()
         for name, status in _entries(f"{top}{directory}/"):
             entries_seen += 1
             if entries_seen > ENTRIES_MAX:
-                return Listing(tuple(files), is_whole=False)
+                return Listing(tuple(files), is_whole=False, has_files=True, disk_bytes=disk_bytes)
             path = f"{directory}/{name}"
             if path in skipped_paths:
                 continue
             if stat.S_ISDIR(status.st_mode):
                 directories.append((path, _with_directory(layers, path)))
-            elif stat.S_ISREG(status.st_mode):
+                continue
+
+            disk_bytes += status.st_blocks * 512
+            has_files = has_files or status.st_size > 0 or path not in mount_points
+            if stat.S_ISREG(status.st_mode):
                 # An app can set the time of modification, as an unpacked archive does, but not this one.
                 changed_at_ms = WallMs(status.st_ctime_ns // 1_000_000)
                 is_public = bool(status.st_mode & stat.S_IROTH)
                 files.append(OwnFile(path, status.st_size, changed_at_ms, is_public, _is_in(layers, path, status)))
-    return Listing(tuple(files))
+    return Listing(tuple(files), has_files=has_files, disk_bytes=disk_bytes)
 
 
 def _with_directory(layers: Sequence[str], path: str) -> list[str]:

@@ -6,17 +6,15 @@ be moved to another container of the same image, while neither of them runs.
 
 import os
 import re
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final, Protocol
 
 import trio
 
-from node.runtime.docker.engine.connection import Engine
+from node.runtime.docker.engine.connection import Engine, deadline
 from orca.model.ids import AllocationId
-from orca.model.replicas.paths import TAR
 
-_TAR_BLOCK: Final = bytes(512)
 _MOUNT_S: Final = 5.0
 _POLL_S: Final = 0.005
 
@@ -68,21 +66,22 @@ def image_layers(container: Mapping[str, Any]) -> list[str]:
 
 
 async def _mount_briefly(engine: Engine, container: str) -> Path | None:
-    """Upload an empty archive, for the duration of which the engine mounts the container."""
+    """Begin an export, for the duration of which the engine mounts the container's own file system.
+
+    Its other calls for files also mount the volumes, and fail if one is missing, as a secret is after a reboot.
+    """
     layer = None
+    target = engine.target(f"/containers/{container}/export")
+    with trio.move_on_after(_MOUNT_S):
+        # An unread export keeps the mount, unless all of it fits into the socket's buffer.
+        while layer is None:
+            async with engine.exchange("GET", target):
+                layer = await _upper_directory("/proc/self/mountinfo", container)
 
-    async def empty_archive() -> AsyncIterator[bytes]:
-        nonlocal layer
-        yield _TAR_BLOCK
-        with trio.move_on_after(_MOUNT_S):
-            while not (layer := await _upper_directory("/proc/self/mountinfo", container)):  # noqa: ASYNC110
-                await trio.sleep(_POLL_S)
-        yield _TAR_BLOCK
-
-    target = engine.target(f"/containers/{container}/archive", {"path": "/"})
-    headers = (("content-type", TAR),)
-    async with engine.upload(target, empty_archive(), headers, timeout_s=4 * _MOUNT_S, method="PUT") as exchange:
-        await exchange.receive_all()
+    # A start before the engine has unmounted it would go on with the present directory, although that may be replaced.
+    with deadline(_MOUNT_S, f"Docker did not unmount container {container[:12]}"):
+        while await _upper_directory("/proc/self/mountinfo", container):  # noqa: ASYNC110 - brief
+            await trio.sleep(_POLL_S)
     return layer
 
 

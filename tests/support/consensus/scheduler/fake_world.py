@@ -13,6 +13,7 @@ from consensus.scheduler.planner import Plan, Planner, make_plan
 from consensus.scheduler.reconciliation.allocation_health import healthy_after_ms, is_healthy
 from consensus.scheduler.reconciliation.staged_rollout import desired_new_replicas
 from consensus.scheduler.reconciliation.update_order import effective_order
+from consensus.state.queries.services.kept_containers import keepable_replicas
 from consensus.state.queries.volume_transfers import switching_volumes
 from consensus.state.tables.tracked import TrackedTable
 from orca.model.ids import AllocationId, NodeId, ServiceId
@@ -160,7 +161,8 @@ class World(Cluster):
         is_frozen = record.rollout.state is RolloutState.FAILED and not record.is_staged
         is_forced = self._was_job(service) or self._is_forced()
         if not is_forced and any(self.state.allocations[one].service == service for one in stops):
-            unavailable = max(1, deploy.max_unavailable) if stop_first else deploy.max_unavailable
+            is_restart = bool(keepable_replicas(self.state, record, [one for one in replicas if one.id in stops]))
+            unavailable = max(1, deploy.max_unavailable) if stop_first or is_restart else deploy.max_unavailable
             floor = min(serving_before, wanted - unavailable)
             assert self.serving(service) >= floor, f"{self.serving(service)} of {wanted} serve, {floor} is the least"
         if is_frozen and any(one.template == record.current.template for one in new):

@@ -12,7 +12,7 @@ const ACTIONS = {
   restart: {
     label: "Restart",
     done: "Restarting",
-    text: "The replicas of these services are replaced:",
+    text: "These services restart, one replica at a time:",
     applies: (one) => !one.is_stopped && !one.schedule,
   },
   stop: {

@@ -11,7 +11,7 @@ import { choiceSelect, openPlanDialog } from "./plan-dialog.js";
 const ACTIONS = {
   restart: {
     label: "Restart",
-    text: "All replicas are replaced in a new rollout.",
+    text: "The replicas restart one at a time.",
     done: "Restarting",
     isDestructive: true,
   },

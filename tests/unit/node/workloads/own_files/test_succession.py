@@ -1,91 +1,41 @@
-"""Who takes over a container's files, who stops for that, and what becomes of the files that nobody takes."""
+"""Who takes over a container's files, and what becomes of the files that nobody takes."""
+
+from datetime import date
 
 import pytest
 from msgspec.structs import replace
 
-from consensus.state.commands import RestartService
-from consensus.state.queries.services.succession import restarted_template
-from node.workloads.own_files.policy import TAKEN_KEPT_MS, Fate, Parcel, fate_of, may_read, may_supply, nodes_to_ask
-from orca.model.replicas.allocation import DesiredStatus, Phase
-from orca.model.services.views import RolloutState
+from node.workloads.own_files.policy import (
+    TAKEN_KEPT_MS,
+    Fate,
+    SavedLayer,
+    can_reach,
+    fate_of,
+    may_read,
+    may_supply,
+    nodes_to_ask,
+    replaced_when_away,
+    starts_beside_predecessor,
+)
+from node.workloads.own_files.saved_layers import SavedLayers
+from orca.model.spec.rollout import UpdateOrder
 from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.scheduler.fake_world import World, make_node
 
 WEB = "default/web"
 
 
-class HandoverWorld(World):
-    def _check(self, *_):
-        """A replica that yields stops before its successor is ready, which the general rule forbids."""
-
-
-def running(replicas=1, nodes="ab"):
-    world = HandoverWorld(nodes=tuple(map(make_node, nodes)))
-    world.put(make_spec(replicas=replicas))
+def running(order=UpdateOrder.START_FIRST):
+    world = World(nodes=(make_node("a"), make_node("b")))
+    spec = make_spec(replicas=1)
+    world.put(replace(spec, deploy=replace(spec.deploy, order=order)))
     world.settle()
     world.at_ms += 60_000
     return world
 
 
-def restart(world):
-    template = restarted_template(world.state, world.state.services[WEB].current.template, "x")
-    world.apply(RestartService(service=WEB, template=template, **world._stamp()))
-    world.think_all()
-
-
-def wanted(world):
-    return [one for one in world.copies() if one.desired is DesiredStatus.RUNNING]
-
-
-def fate(world, parcel):
-    return fate_of(parcel, world.state, world.statuses, world.observed.nodes, world.at_ms)
-
-
-@pytest.mark.parametrize("replicas", [1, 3])
-def test_replicas_that_yield_stop_one_at_a_time_and_none_is_placed_twice(replicas):
-    world = running(replicas)
-    old = {one.slot: one for one in world.copies()}
-    restart(world)
-    placed = {}
-
-    while waiting := [
-        one for one in wanted(world) if one not in old.values() and world.phase(one) is not Phase.RUNNING
-    ]:
-        placed |= {one.id: one.slot for one in waiting}
-        for successor in waiting:
-            predecessor = old[successor.slot].id
-            if predecessor in [one.id for one in wanted(world)]:
-                if world.statuses[predecessor].yields_to is None:
-                    world.report(predecessor, Phase.RUNNING, is_ready=True, yields_to=successor.id)
-            elif predecessor in world.state.allocations and world.phase(old[successor.slot]) is Phase.RUNNING:
-                world.report(predecessor, Phase.STOPPED)
-            else:
-                world.make_ready(successor.id)
-            world.mature()
-            world.think_all()
-            assert world.serving(WEB) >= replicas - 1
-
-    world.settle()
-    assert sorted(placed.values()) == list(range(replicas))
-    assert world.state.services[WEB].rollout.state is RolloutState.COMPLETED
-
-
-def test_replica_keeps_running_if_the_successor_that_it_yields_to_is_gone():
-    world = running()
-    (replica,) = world.copies()
-    world.report(replica.id, Phase.RUNNING, is_ready=True, yields_to="gone")
-    world.think_all()
-    assert wanted(world) == [replica]
-
-
-def test_restart_stays_on_the_node_of_files_that_cannot_move_although_another_has_more_room():
-    world = running()
-    (replica,) = world.copies()
-    world.nodes = tuple(make_node(one.name, cpu=1000 if one.id == replica.node else 64_000) for one in world.nodes)
-    world.report(replica.id, Phase.RUNNING, is_ready=True, has_immovable_files=True)
-    restart(world)
-    (successor,) = (one for one in world.copies() if one != replica)
-    assert successor.node == replica.node
+def fate(world, saved):
+    return fate_of(saved, world.state, world.statuses, world.observed.nodes, world.at_ms)
 
 
 def test_successor_asks_the_node_of_a_predecessor_that_stopped_long_ago_but_not_after_a_deploy():
@@ -109,28 +59,33 @@ def test_successor_asks_the_node_of_a_predecessor_that_stopped_long_ago_but_not_
 
 
 @pytest.mark.parametrize(
-    ("facts", "expected"),
+    ("order", "facts", "expected"),
     [
-        ({}, Fate.SET_ASIDE),
-        ({"is_taken": True}, Fate.DELETE),
-        ({"is_live": True}, Fate.DELETE),
-        ({"has_data": False}, Fate.DELETE),
+        (UpdateOrder.STOP_FIRST, {}, Fate.SET_ASIDE),
+        (UpdateOrder.STOP_FIRST, {"has_data": False}, Fate.SET_ASIDE),
+        (UpdateOrder.START_FIRST, {}, Fate.SET_ASIDE_FOR_A_TIME),
+        (UpdateOrder.START_FIRST, {"has_data": False}, Fate.SET_ASIDE_FOR_A_TIME),
+        (UpdateOrder.STOP_FIRST, {"is_taken": True}, Fate.DELETE),
+        (UpdateOrder.STOP_FIRST, {"is_copy": True}, Fate.DELETE),
+        (UpdateOrder.STOP_FIRST, {"has_data": False, "has_files": False}, Fate.DELETE),
     ],
 )
-def test_parcel_waits_for_a_successor_and_is_set_aside_if_that_lacks_its_data(facts, expected):
-    world = running()
+def test_layer_waits_for_a_successor_and_is_set_aside_if_that_lacks_it_whatever_it_seems_to_hold(
+    order, facts, expected
+):
+    world = running(order)
     (replica,) = world.copies()
-    parcel = Parcel(**{"replica": replica, "left_at_ms": world.at_ms, "has_data": True} | facts)
-    assert fate(world, parcel) is Fate.KEEP, "its own replica's status is older"
+    saved = SavedLayer(**{"replica": replica, "left_at_ms": world.at_ms, "has_data": True} | facts)
+    assert fate(world, saved) is Fate.KEEP, "its own replica's status is older"
 
     world.stop(WEB)
     world.settle()
     world.at_ms += TAKEN_KEPT_MS
-    assert fate(world, parcel) is Fate.KEEP
+    assert fate(world, saved) is Fate.KEEP
 
     world.start(WEB)
     world.settle()
-    assert fate(world, parcel) is expected
+    assert fate(world, saved) is expected
 
 
 def test_only_the_nodes_of_a_container_may_read_or_supply_its_files():
@@ -142,11 +97,58 @@ def test_only_the_nodes_of_a_container_may_read_or_supply_its_files():
         assert not rule(world.state, stranger, replace(replica, node=stranger))
 
     with pytest.raises(ValueError, match="ID is invalid"):
-        Parcel(replica=replace(replica, id="../store"), left_at_ms=0, has_data=True)
+        SavedLayer(replica=replace(replica, id="../store"), left_at_ms=0, has_data=True)
 
 
 def test_deploy_that_changes_the_container_ends_its_files_as_in_compose():
     world = running()
-    parcel = Parcel(replica=world.copies()[0], left_at_ms=world.at_ms, has_data=True)
+    saved = SavedLayer(replica=world.copies()[0], left_at_ms=world.at_ms, has_data=True)
     world.put(make_spec(image="web:2"))
-    assert fate(world, parcel) is Fate.DELETE
+    assert fate(world, saved) is Fate.DELETE
+
+
+@pytest.mark.parametrize("order", UpdateOrder)
+def test_running_container_is_never_copied(order):
+    world = running(order)
+    (first,) = world.copies()
+    successor = replace(first, id="next", node="elsewhere", created_at_ms=world.at_ms)
+    starts_beside = starts_beside_predecessor(world.state, world.statuses, world.observed.nodes, successor)
+    assert starts_beside == (order is UpdateOrder.START_FIRST)
+    assert not starts_beside_predecessor(world.state, world.statuses, {}, successor), "its host has shut down"
+
+
+def test_layer_stays_on_its_node_if_it_is_too_large_or_for_another_processor():
+    saved = SavedLayer(replica=running().copies()[0], left_at_ms=0, has_data=True)
+    alive = {"a": make_node("a"), "b": make_node("b"), "arm": replace(make_node("arm"), architecture="aarch64")}
+    assert [can_reach(saved, alive, "a", node) for node in alive] == [True, True, False]
+    assert [can_reach(replace(saved, is_movable=False), alive, "a", node) for node in alive] == [True, False, False]
+
+
+def test_shutdown_sends_ahead_only_the_containers_that_another_node_would_replace():
+    world = running()
+    (replica,) = world.copies()
+    assert replaced_when_away(world.state, world.statuses, replica.node) == [replica]
+
+    spec = world.state.services[WEB].spec
+    world.put(replace(spec, disconnect=replace(spec.disconnect, replace_after_s=None)))
+    world.settle()
+    (replica,) = world.copies()
+    assert replaced_when_away(world.state, world.statuses, replica.node) == []
+
+
+async def test_only_a_layer_with_a_last_day_expires_and_only_after_that_day(tmp_path):
+    replica = running().copies()[0]
+    store = SavedLayers(tmp_path)
+    directories = []
+    for left_at_ms, last_day in enumerate([None, date(2027, 2, 9)]):
+        layer = tmp_path / f"layer-{left_at_ms}"
+        layer.mkdir()
+        (layer / "000003.log").write_text("records")
+        saved = SavedLayer(replica=replica, left_at_ms=left_at_ms, has_data=False)
+        await store.save(saved, layer)
+        directories.append(await store.set_aside(saved, last_day))
+
+    await store.delete_expired(date(2027, 2, 9))
+    assert [(directory / "000003.log").read_text() for directory in directories] == ["records", "records"]
+    await store.delete_expired(date(2027, 2, 10))
+    assert [directory.exists() for directory in directories] == [True, False]

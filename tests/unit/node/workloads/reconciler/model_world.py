@@ -93,6 +93,7 @@ class World:
     is_up: bool = False
     things: dict[AllocationId, Thing] = field(default_factory=dict)
     wanted: dict[AllocationId, Assignment] = field(default_factory=dict)
+    kept: frozenset[AllocationId] = frozenset()
     in_flight: dict[AllocationId, RunAction] = field(default_factory=dict)
     cancelled: set[AllocationId] = field(default_factory=set)
     probes: set[AllocationId] = field(default_factory=set)
@@ -176,7 +177,7 @@ class World:
 
     def tell(self) -> None:
         self.is_trusted = True
-        self.step(AssignmentsChanged(assignments=tuple(self.wanted.values())))
+        self.step(AssignmentsChanged(assignments=tuple(self.wanted.values()), kept=self.kept))
 
     # ------------------------------------------------------------------- the engine
 
