@@ -5,7 +5,6 @@ from typing import Any, Final
 
 import msgspec
 
-from consensus.state.queries.services.succession import restarted_template
 from consensus.state.commands import (
     CordonNode,
     DrainNode,
@@ -21,6 +20,7 @@ from consensus.state.commands import (
     StopService,
     UndrainNode,
 )
+from consensus.state.queries.services.succession import restarted_template
 from orca.model.ids import DEFAULT_PROJECT, NodeId, ProjectName, ServiceId, ServiceName, SpecRevision, split_service_id
 from orca.model.nodes.facts import NodeAvailability
 from orca.model.spec.rollout import DeploySpec, DeployStrategy, UpdateOrder

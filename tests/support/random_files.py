@@ -3,7 +3,19 @@
 import shlex
 
 DIRECTORIES = ("/app", "/app/cache", "/tmp", "/var/log/app", "/var/lib/db", "/run/app", "/srv/__pycache__", "/etc/app")
-NAMES = ("000003.log", "install.lock", "app.pid", "sess_1", ".sh_history", "db-wal", "a b", "-n", "ü\n*", ".wh", "x" * 200)
+NAMES = (
+    "000003.log",
+    "install.lock",
+    "app.pid",
+    "sess_1",
+    ".sh_history",
+    "db-wal",
+    "a b",
+    "-n",
+    "ü\n*",
+    ".wh",
+    "x" * 200,
+)
 """Most are names that a program might take for temporary."""
 SIZES = (0, 1, 511, 4096, 70_000, 3_000_000)
 _ROOTS = "/app /tmp /var /run/app /srv /etc/app /bin"

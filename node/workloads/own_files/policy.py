@@ -177,6 +177,7 @@ def _is_superseded(
             continue
         if replica.desired is not DesiredStatus.RUNNING or not is_same_container(spec, saved.replica, replica):
             continue
-        if replica.id != saved.replica.id or (status.started_at_ms or 0) > saved.left_at_ms:
+        is_other_placement = (replica.id, replica.created_at_ms) != (saved.replica.id, saved.replica.created_at_ms)
+        if is_other_placement or (status.started_at_ms or 0) > saved.left_at_ms:
             return True
     return False

@@ -7,7 +7,6 @@ from typing import Final
 from consensus.scheduler.context import SchedulingContext
 from consensus.scheduler.moves.volume_moves import target_refusal
 from consensus.state.cluster import ClusterState
-from consensus.state.queries.services.succession import restarted_template
 from consensus.state.commands import AcceptEmptyVolumes, DrainNode, PutServices, RestartService
 from consensus.state.commands.volume_transfers import (
     CancelMove,
@@ -17,6 +16,7 @@ from consensus.state.commands.volume_transfers import (
     RemoveVolume,
     SetFileStandby,
 )
+from consensus.state.queries.services.succession import restarted_template
 from consensus.state.queries.volume_transfers import BEFORE_SWITCH, active_moves, file_standbys_of
 from consensus.state.queries.volumes.groups import VolumeGroup, group_of, groups_on
 from consensus.state.queries.volumes.locations import losses_of

@@ -12,14 +12,15 @@ from node.ingress.route_builder import queue_timeout_s
 from orca.model.replicas.allocation import DesiredStatus, Phase
 from orca.model.services.views import RolloutState
 from orca.model.spec.rollout import UpdateOrder
+from orca.model.spec.service import ServiceMode
 from tests.support.consensus.desired_state import make_spec
-from tests.support.consensus.scheduler.admitted_world import AdmittedWorld
 from tests.support.consensus.scheduler.fake_world import make_node
+from tests.support.node.scheduling import Admitted
 
 WEB = "default/web"
 
 
-class ContainerWorld(AdmittedWorld):
+class ContainerWorld(Admitted):
     """Tracks which containers exist, as the nodes' reconcilers would."""
 
     def __post_init__(self):
@@ -67,7 +68,7 @@ SPECS = {
     "five replicas": make_spec(replicas=5),
     "stop-first": with_deploy(make_spec(replicas=2), order=UpdateOrder.STOP_FIRST),
     "no surge": with_deploy(make_spec(replicas=3), max_surge=0, max_unavailable=1),
-    "global": replace(make_spec(replicas=1), is_global=True),
+    "global": make_spec(mode=ServiceMode.GLOBAL),
     "read-only": replace(make_spec(replicas=1), source=replace(make_spec().source, read_only=True)),
 }
 
