@@ -2,8 +2,7 @@
 
 from node.app_data.volumes.sent_files.messages import FileList, ReviewRequest, ReviewResponse
 from node.workloads.own_files import transfer
-from node.workloads.own_files.offers import Offer
-from node.workloads.own_files.policy import Parcel
+from node.workloads.own_files.policy import SavedLayer
 from orca.model.replicas.allocation import Allocation
 from orca.model.sources.sent_files import Manifest, SentFile, encode_manifest
 
@@ -25,9 +24,9 @@ def own_file_messages():
     container = {"service": "shop/web", "slot": 0, "revision": 1, "template": "t1"}
     predecessor = Allocation(id="aaaaaaaaaaaa", node="n-1", created_at_ms=AT_MS, **container)
     successor = Allocation(id="bbbbbbbbbbbb", node="n-2", created_at_ms=AT_MS + 60_000, **container)
-    parcel = Parcel(replica=predecessor, left_at_ms=AT_MS + 61_000, has_data=True)
+    saved = SavedLayer(replica=predecessor, left_at_ms=AT_MS + 61_000, has_data=True)
 
     yield "own_files_request", "ask", transfer._Ask(successor)
-    yield "own_files_request", "fetch", transfer._Fetch(parcel)
-    yield "own_files_request", "collect", transfer._Collect(parcel)
-    yield "own_files_offer", "parcel", Offer(parcel=parcel, is_pending=True)
+    yield "own_files_request", "fetch", transfer._Fetch(saved)
+    yield "own_files_request", "collect", transfer._Collect(saved)
+    yield "own_files_offer", "parcel", transfer.Offer(layer=saved, is_pending=True)

@@ -1,7 +1,7 @@
 """Record containers' kept files, as root: `PYTHONPATH=CHECKOUT python -P tests/recorded/own_files.py ARCHIVE`.
 
 The archive has `own-files` and `set-aside-files` of a node's data directory. Each slot of `shop/web` has left a layer:
-the first from a stopped container, the second as the copy of a running one, and the third was set aside.
+the first from a stopped container, the second as a copy that was sent ahead, and the third was set aside.
 """
 
 import os
@@ -14,8 +14,8 @@ from pathlib import Path
 import trio
 
 from node.workloads.own_files import layers
-from node.workloads.own_files.parcels import Parcels
-from node.workloads.own_files.policy import Parcel
+from node.workloads.own_files.policy import SavedLayer
+from node.workloads.own_files.saved_layers import SavedLayers
 from orca.model.replicas.allocation import Allocation
 
 AT_MS = 1_700_000_000_000
@@ -32,21 +32,21 @@ def make_layer(layer, text):
     return layer
 
 
-def parcel_of(slot, *, is_live=False):
+def layer_of(slot, *, is_copy=False):
     container = {"service": "shop/web", "slot": slot, "revision": 1, "template": "t1+restart-r1"}
     replica = Allocation(id="abc"[slot] * 12, node="n-1", created_at_ms=AT_MS, **container)
-    return Parcel(replica=replica, left_at_ms=AT_MS + 60_000, has_data=True, is_live=is_live)
+    return SavedLayer(replica=replica, left_at_ms=AT_MS + 60_000, has_data=True, is_copy=is_copy)
 
 
 async def record(data):
-    parcels = Parcels(data)
-    await parcels.pack(parcel_of(0), make_layer(data / "stopped", "stopped"))
+    store = SavedLayers(data)
+    await store.save(layer_of(0), make_layer(data / "stopped", "stopped"))
 
-    async with layers.archive_of(make_layer(data / "live", "live"), (), is_live=True) as chunks:
-        await parcels.receive(parcel_of(1, is_live=True), chunks)
+    async with layers.archive_of(make_layer(data / "live", "live"), ()) as chunks:
+        await store.receive(layer_of(1, is_copy=True), chunks)
 
-    await parcels.pack(parcel_of(2), make_layer(data / "aside", "set aside"))
-    await parcels.set_aside(parcel_of(2))
+    await store.save(layer_of(2), make_layer(data / "aside", "set aside"))
+    await store.set_aside(layer_of(2), None)
 
 
 def main(archive):
