@@ -35,7 +35,7 @@ class RandomFiles:
         self._rng = rng
         self._regular = []
         self._used = set()
-        self._of_image = ["/bin/yes", "/bin/stty", "/bin/nslookup", "/bin/date"]
+        self._of_image = ["/bin/yes", "/bin/stty", "/bin/date"]
 
     def script(self, changes=25):
         lines = ["set -e", f"mkdir -p {' '.join(DIRECTORIES)}"]

@@ -19,7 +19,7 @@ pytestmark = pytest.mark.steps
 FIRST_START = """
 if [ ! -e /app/key ]; then
   mkdir -p /app/uploads; echo generated >/app/key; chown 7:8 /app/key; chmod 600 /app/key
-  ln -s key /app/link; chown 7 /bin/busybox; rm /bin/vi
+  ln -s key /app/link; chown 7 /bin/busybox; rm /bin/nslookup
 fi
 """
 SERVE = "exec httpd -f -p 8080 -h /app"
@@ -44,7 +44,9 @@ def run_in(cluster, service, script):
 
 
 def wait_for_first_start(cluster, service):
-    wait_for(lambda: "No such file" in run_in(cluster, service, "ls /bin/vi 2>&1; true"), "the first start has ended")
+    wait_for(
+        lambda: "No such file" in run_in(cluster, service, "ls /bin/nslookup 2>&1; true"), "the first start has ended"
+    )
 
 
 class Comparison:

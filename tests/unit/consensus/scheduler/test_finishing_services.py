@@ -128,7 +128,7 @@ def test_only_a_required_dependency_holds_back_its_dependent_when_unhealthy(mode
 
 
 @pytest.mark.parametrize("by_deploy", [True, False])
-def test_dependents_that_ask_for_it_are_replaced_after_their_dependency(by_deploy):
+def test_dependents_that_ask_for_it_are_restarted_after_their_dependency(by_deploy):
     others = dependent(restarts=True), dependent(name="edge", on="app", restarts=True), dependent(name="other")
     world = settled(make_spec(), *others)
     before = {one.id for one in world.state.allocations.values()}
@@ -143,4 +143,5 @@ def test_dependents_that_ask_for_it_are_replaced_after_their_dependency(by_deplo
     world.think_all()
     assert [one.service for one in world.state.allocations.values() if one.id not in before] == ["default/web"]
     world.settle()
-    assert [one.service for one in world.state.allocations.values() if one.id in before] == ["default/other"]
+    kept = {replica.service: replica.revision for replica in world.state.allocations.values() if replica.id in before}
+    assert kept == {"default/app": 2, "default/edge": 2, "default/other": 1}, "they restart in their containers"
