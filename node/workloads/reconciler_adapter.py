@@ -8,7 +8,7 @@ from typing import assert_never
 from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
-from consensus.state.queries.services.kept_containers import kept_on_node
+from consensus.state.queries.kept_containers import kept_on_node
 from node.core.services.permit import NO_PERMIT, Permit
 from node.workloads.health.machine import (
     BecameReady,

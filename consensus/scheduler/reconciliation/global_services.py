@@ -21,7 +21,7 @@ from consensus.scheduler.reconciliation.reconcile import ReconcileResult
 from consensus.scheduler.reconciliation.restarts import find_restarts
 from consensus.scheduler.reconciliation.update_order import effective_order
 from consensus.state.cluster import ClusterState, ServiceRecord
-from consensus.state.queries.services.kept_containers import keepable_replicas, kept_containers
+from consensus.state.queries.kept_containers import keepable_replicas, kept_containers
 from orca.model.ids import AllocationId, NodeId
 from orca.model.nodes.facts import NodeAvailability, NodeFacts
 from orca.model.replicas.allocation import TERMINAL_PHASES, Allocation, DesiredStatus

@@ -1,4 +1,4 @@
-"""Restart replicas in their own containers; `consensus.state.queries.services.kept_containers` has the steps. No I/O.
+"""Restart replicas in their own containers; `consensus.state.queries.kept_containers` has the steps. No I/O.
 
 One container cannot run twice, so such a replica always stops first, and its slot stays empty until it can start again.
 """
@@ -11,7 +11,7 @@ import msgspec
 from consensus.scheduler.context import SchedulingContext
 from consensus.scheduler.placement.feasible import AllowedNodes, check_availability, check_node
 from consensus.state.cluster import ServiceRecord
-from consensus.state.queries.services.kept_containers import keepable_replicas, kept_containers
+from consensus.state.queries.kept_containers import keepable_replicas, kept_containers
 from consensus.state.records.services import RevisionRecord, container_key
 from orca.model.replicas.allocation import Allocation, DesiredStatus
 from orca.model.spec.service import ServiceSpec

@@ -11,8 +11,8 @@ from consensus.state.handlers.postgres import dissolve_group, put_group
 from consensus.state.handlers.results_and_validation import NOTHING, CommandRejected, HandlerResult, touch_plans
 from consensus.state.handlers.services import promote
 from consensus.state.handlers.volumes.locations import settle_volumes
+from consensus.state.queries.kept_containers import record_kept_containers
 from consensus.state.queries.services.host_ties import settle_home
-from consensus.state.queries.services.kept_containers import record_kept_containers
 from consensus.state.queries.services.succession import remember_nodes
 from consensus.state.queries.volume_transfers import barred_nodes
 from consensus.state.queries.volumes.locations import has_home_elsewhere

@@ -13,7 +13,7 @@ from consensus.scheduler.planner import Plan, Planner, make_plan
 from consensus.scheduler.reconciliation.allocation_health import healthy_after_ms, is_healthy
 from consensus.scheduler.reconciliation.staged_rollout import desired_new_replicas
 from consensus.scheduler.reconciliation.update_order import effective_order
-from consensus.state.queries.services.kept_containers import keepable_replicas
+from consensus.state.queries.kept_containers import keepable_replicas
 from consensus.state.queries.volume_transfers import switching_volumes
 from consensus.state.tables.tracked import TrackedTable
 from orca.model.ids import AllocationId, NodeId, ServiceId

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from consensus.scheduler.reconciliation.restarts import WITHDRAWAL_MS
 from consensus.state.commands import CordonNode, DrainNode
-from consensus.state.queries.services.kept_containers import kept_on_node
+from consensus.state.queries.kept_containers import kept_on_node
 from node.ingress.route_builder import queue_timeout_s
 from orca.model.replicas.allocation import DesiredStatus, Phase
 from orca.model.services.views import RolloutState
