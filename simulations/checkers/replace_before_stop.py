@@ -4,6 +4,7 @@ from consensus.scheduler.observed_state import ObservedState
 from consensus.scheduler.reconciliation.update_order import effective_order
 from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.commands import Command, CommitPlan
+from consensus.state.queries.kept_containers import keepable_replicas
 from orca.model.ids import AllocationId, ServiceId
 from orca.model.nodes.facts import NodeAvailability
 from orca.model.replicas.allocation import Allocation, DesiredStatus
@@ -17,6 +18,7 @@ class Replacement(NodeChecker):
 
     A service with `n` desired replicas must keep min(serving, `n` - `max_unavailable`) serving. During a staged
     rollout, the base revision must keep all its serving replicas on nodes that are not draining, up to `n`.
+    A restart may take one replica away, because a container cannot run twice.
     """
 
     name = "replacement"
@@ -40,7 +42,8 @@ class Replacement(NodeChecker):
         serving = [one for one in state.allocation_table.of_service(record.id).values() if _serves(one, observed)]
         left = [one for one in serving if one.id not in stops]
         deploy = record.spec.deploy
-        is_stop_first = effective_order(record.spec) is UpdateOrder.STOP_FIRST
+        is_restart = bool(keepable_replicas(state, record, (state.allocations[name] for name in sorted(stops))))
+        is_stop_first = is_restart or effective_order(record.spec) is UpdateOrder.STOP_FIRST
         unavailable = max(1, deploy.max_unavailable) if is_stop_first else deploy.max_unavailable
         least = min(len(serving), record.replicas - unavailable)
         if len(left) < least:

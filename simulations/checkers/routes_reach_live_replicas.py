@@ -14,7 +14,7 @@ class Routes(NodeChecker):
 
     def requested(self, session: Daemon, service: ServiceId, target: Target | None, is_answered: bool) -> None:
         """Check where a request was routed."""
-        if target is not None and target.allocation in session.ingress.acknowledged:
+        if target is not None and session.ingress.has_acknowledged(target.allocation):
             self.fail(f"{session.node} sends a request to {target.allocation}, which it has drained")
         engine = None if target is None else self.cluster.hosts[target.node or session.node].engine
         receiver = None if target is None or engine is None else engine.container_at(target.host)

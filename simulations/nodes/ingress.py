@@ -21,7 +21,7 @@ from node.proxy.routing.in_flight_tracking import InFlight
 from node.proxy.routing.route_table import Route, RouteTable, Target, build_route_table
 from node.proxy.routing.weighted_round_robin import TurnCounter
 from orca.model.ids import AllocationId, LogIndex, NodeId, ServiceId
-from orca.model.units import Instant
+from orca.model.units import Instant, WallMs
 from simulations.nodes.mesh import Connection, SimulatedMesh
 from simulations.nodes.process_lifetime import ProcessLifetime
 from simulations.nodes.raft_replica import ReplicaHost
@@ -42,7 +42,8 @@ class _Waiting(msgspec.Struct):
 class Ingress:
     """The proxy of one daemon incarnation. Route tables are built on demand from the current state.
 
-    `others` returns the live peers. `acknowledged` holds the replicas that this node promised not to route to.
+    `others` returns the live peers. `acknowledged` holds the replicas that this node promised not to route to, each
+    with the time of its placement, because a restart places a replica again under the same ID.
     """
 
     def __init__(
@@ -56,7 +57,7 @@ class Ingress:
         others: Callable[[], Iterable[NodeId]],
     ) -> None:
         self.in_flight = InFlight()
-        self.acknowledged: dict[AllocationId, None] = {}
+        self.acknowledged: dict[AllocationId, WallMs] = {}
         self._node = node
         self._lifetime = life
         self._mesh = wires
@@ -179,6 +180,12 @@ class Ingress:
         self._drains.setdefault(allocation, []).append(end)
         self._lifetime.after(timeout_s, end)
 
+    def has_acknowledged(self, allocation: AllocationId) -> bool:
+        """Return whether this node has promised not to route to a replica's present placement."""
+        replica = self._replica.state.allocations.get(allocation)
+        placed_at_ms = self.acknowledged.get(allocation)
+        return placed_at_ms is not None and (replica is None or replica.created_at_ms == placed_at_ms)
+
     def _must_wait(self, drain_request: DrainRequest) -> bool:
         """Return whether this node has not applied the stop yet, or still routes to the replica."""
         return self._replica.applied < drain_request.after or self.routes_to(drain_request.allocation)
@@ -194,7 +201,8 @@ class Ingress:
 
         def unrouted() -> None:
             if not is_late and wire.is_open:
-                self.acknowledged[drain_request.allocation] = None
+                if (replica := self._replica.state.allocations.get(drain_request.allocation)) is not None:
+                    self.acknowledged[replica.id] = replica.created_at_ms
                 wire.send(self._node, UNROUTED)
                 self._drain_here(
                     drain_request.allocation, drain_request.allowed_s, lambda: wire.send(self._node, DRAINED)
