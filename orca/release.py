@@ -8,7 +8,7 @@ from orca.version import VERSION
 
 USER_AGENT: Final = ("user-agent", f"orca/{VERSION}")
 """The header with which a client declares its version."""
-OLDEST_SUPPORTED: Final = "0.6.0"
+OLDEST_SUPPORTED: Final = "0.7.0"
 """The oldest release whose clients and running nodes work with this one."""
 _UPGRADE_STEPS: Final = (
     f"upgrade the cluster with Orca {OLDEST_SUPPORTED} first; or run `systemctl stop orca` on all its hosts at once, "

@@ -55,12 +55,9 @@ class SchemaChange:
 
     HISTORY_AFTER_DEPLOYS: Final = 8  # snapshots outlast a deploy that ends or shortens the history
     SENT_FILES: Final = 8  # every node updates the tracked files that a revision names
-    BACKSTOP: Final = 8  # a host gets rules that outlast its daemon, and that 0.6.0 would never remove
     WEBHOOK_EXPIRY: Final = 8  # a webhook ends when its token expires
     OWN_FILES: Final = 8  # a service records where its replicas have left their files, and every node hands them over
-    TABLE_CHECKSUMS: Final = 8  # the findings of an update tell whether two tables have the same rows
     FIREWALLED_PORTS: Final = 8  # the hosts' firewalls apply to the ports that are published from now on
-    PATCHES: Final = 8  # standbys apply patches, and every leader counts them in an election
     UNDO_MARKS: Final = 8  # a restore records whether it undoes another
     TOKEN_SUBJECTS: Final = 8  # the audit log names an API token, and not only its ID
 

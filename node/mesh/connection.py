@@ -6,7 +6,7 @@ from typing import Final, Protocol, assert_never
 import structlog
 import trio
 
-from node.mesh.release_check import AMBIGUOUS_VERSION, is_too_old, too_old_error
+from node.mesh.release_check import SUPPORTED_PROTOCOL_VERSION, too_old_error
 from node.mesh.session import (
     Accepted,
     Arrived,
@@ -249,10 +249,12 @@ class Connection:
         match effect:
             case Established(version=version, boot=boot):
                 self.version, self.boot = version, boot
-                if version > AMBIGUOUS_VERSION:
-                    self._admit()
-                elif self._nursery is not None:
-                    self._nursery.start_soon(self._check_release)
+                if version < SUPPORTED_PROTOCOL_VERSION:
+                    self._watcher.too_old(self)
+                    self.close(too_old_error(self.peer))
+                else:
+                    self._watcher.established(self)
+                    self.settled.set()
             case RoundTrip():
                 self._watcher.measured(self)
             case Draining():
@@ -268,24 +270,6 @@ class Connection:
             case _:
                 assert_never(effect)
 
-    def _admit(self) -> None:
-        self._watcher.established(self)
-        self.settled.set()
-
-    async def _check_release(self) -> None:
-        """Admit the peer unless it is too old. Until then, no other stream is opened or served."""
-        try:
-            must_refuse = await is_too_old(self.open(Purpose.SEED))
-        except OrcaError as error:
-            self.fail(error)
-            return
-
-        if must_refuse:
-            self._watcher.too_old(self)
-            self.close(too_old_error(self.peer))
-        elif self.error is None:
-            self._admit()
-
     def _end_urgent(self) -> None:
         """Release the Raft stream so that messages move to another connection."""
         if self._urgent is not None:
@@ -294,6 +278,8 @@ class Connection:
             stream.release()
 
     def _accept(self, opened: Accepted) -> None:
+        if self.version < SUPPORTED_PROTOCOL_VERSION:  # the stream came together with the HELLO
+            return
         stream = self._add(opened.stream)
         found = self._watcher.handler_for(opened.purpose)
         if found is None or found[0].priority != opened.priority or self._nursery is None:
@@ -304,10 +290,6 @@ class Connection:
     async def _serve(self, serve: Serve, stream: MeshStream, subject: bytes) -> None:
         """Run the handler for one incoming stream; its errors abort only that stream."""
         try:
-            if not self.settled.is_set():
-                await self.settled.wait()
-                if self.error is not None:
-                    return
             await serve(self.peer, stream, subject)
         except OrcaError as error:
             _log.debug("mesh stream failed", peer=self.peer, reason=error.message)

@@ -78,7 +78,7 @@ def with_append_only_setting(state: ClusterState, spec: ServiceSpec, source: Pro
     It keeps the setting without failover, after `orca down` and in a preview: Redis's dump may be outdated.
     """
     setting = write_setting_of(spec)
-    if setting is None or state.schema < setting.schema:
+    if setting is None:
         return spec
     projects = (spec.project,) if source is None else (spec.project, source)
     has_file = any(_has_append_only_file(state, service_id(project, spec.name)) for project in projects)

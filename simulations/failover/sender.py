@@ -8,7 +8,6 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from consensus.state.schema_changes import SchemaChange
 from node.app_data.replication import record_changes
 from node.app_data.replication.lane import Lane, Round
 from node.app_data.replication.messages import Increment, Inventory, Offer
@@ -97,7 +96,7 @@ class Sender:
         """Make a patch or take a snapshot if one is needed, and return the round's last step."""
         shipping = self.shipping
         directory = self._directory
-        shipping.may_patch = self._machine.state.schema >= SchemaChange.PATCHES
+        shipping.may_patch = True
         tickets = shipping.begin_round(self._world.now)
         at_ms = self._machine.wall()
         live = directory.live

@@ -75,7 +75,13 @@ from orca.version import VERSION
 from tests.recorded.app_data_messages import of_app_data
 from tests.recorded.file_messages import own_file_messages, tracked_file_messages
 from tests.recorded.gate_messages import gate_messages
-from tests.recorded.node_messages import firewall_messages, role_and_health_facts, session_messages, update_messages
+from tests.recorded.node_messages import (
+    firewall_messages,
+    log_messages,
+    role_and_health_facts,
+    session_messages,
+    update_messages,
+)
 from tests.recorded.recordings import PEERS, READERS, Piece, load, meaning, save
 from tests.support.consensus.desired_state import Cluster, make_spec
 from tests.support.node.cluster.pki.cluster import Member, order
@@ -236,6 +242,7 @@ def of_features() -> Iterator[Piece]:
     sources = (
         gate_messages(),
         update_messages(),
+        log_messages(),
         role_and_health_facts(FACTS),
         firewall_messages(),
         session_messages(),

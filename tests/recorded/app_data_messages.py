@@ -46,7 +46,7 @@ def failover_messages():
     yield "snapshot_inventory", "wrong patch", Inventory(newest=LATER, wrong_patch_in="mount-1")
     yield "snapshot_inventory", "intact", Inventory(snapshots=(EARLIER, LATER), newest=LATER, verified_at_ms=AT_MS)
     yield "snapshot_inventory", "damaged", Inventory(newest=LATER)
-    journaling = Inventory(newest=EARLIER, reads_extensions=True, journal_end=LATER, is_journal_open=True, lease_s=2.0)
+    journaling = Inventory(newest=EARLIER, journal_end=LATER, is_journal_open=True, lease_s=2.0)
     yield "snapshot_inventory", "journal and lease", journaling
     yield "confirmation", "hold", WriteHold(project="shop", group="g1", epoch=5, timeout_s=30.0)
 

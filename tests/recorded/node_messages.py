@@ -1,9 +1,10 @@
-"""The messages about updates, node health, firewalls and sessions, which `python -m tests.recorded` records."""
+"""The messages about updates, logs, health, firewalls and sessions, which `python -m tests.recorded` records."""
 
 from msgspec.structs import replace
 
 from node.api.caller import Caller
 from node.api.dashboard.sessions import SessionAnswer, SessionQuestion
+from node.cluster.secrets.log_secrets import FindRequest, FindResponse
 from node.network import port_restrictions
 from node.network.firewall.known_restrictions import KnownRestrictions, Restriction
 from node.network.iptables.port_access import Condition, HostFilter, InputChain, Rule
@@ -45,6 +46,12 @@ def update_messages():
     )
     yield "inspection_result", "findings", Inspection(findings=findings, lines=("migration failed",))
     yield "farewell", "catch up", DrainRequest(allocation=NO_REPLICA, timeout_s=30.0, after=41)
+
+
+def log_messages():
+    """Yield a worker's question where its log has secrets, and the response."""
+    yield "log_secrets_request", "find", FindRequest(project="shop", revision=41, text="GET /hooks/token\n")
+    yield "log_secrets_response", "spans", FindResponse(spans=[(11, 16)])
 
 
 def role_and_health_facts(facts):

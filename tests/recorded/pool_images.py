@@ -56,7 +56,7 @@ class Pair:
         self.now_ms = now_ms
         self._nursery = nursery
         self.receiver = Receiver(standby, lambda: None)
-        self.sender = Sender(owner, self, self, Wakeup(), lambda: True)
+        self.sender = Sender(owner, self, self, Wakeup())
         replica = SimpleNamespace(read_barrier=trio.lowlevel.checkpoint)
         context = SimpleNamespace(clock=self, replica=replica, state=ClusterState())
         self._history = HistoryKeeper(context, owner, tuple, lambda: None)

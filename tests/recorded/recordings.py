@@ -20,7 +20,7 @@ from node.app_data.replication.messages import read_inventory, read_offer
 from node.app_data.volumes.sent_files import messages as sent_files
 from node.cluster.pki.messages import decode_message as decode_trust
 from node.cluster.replication.quorum_recovery import read_log_status
-from node.cluster.secrets import peer_rpc
+from node.cluster.secrets import log_secrets, peer_rpc
 from node.ingress.certificates import signer
 from node.ingress.certificates.challenge_broadcast import read_proof
 from node.ingress.gate.links import LinkRequest
@@ -86,6 +86,8 @@ READERS: Final[Mapping[str, Callable[[bytes], Any]]] = {
         for kind, read in {
             "secrets_asked": peer_rpc.read_request,
             "secrets_given": peer_rpc.read_response,
+            "log_secrets_request": log_secrets.read_request,
+            "log_secrets_response": log_secrets.read_response,
             "leaves_asked": signer.read_request,
             "leaves_given": signer.read_response,
             "leases_asked": leases.read_request,

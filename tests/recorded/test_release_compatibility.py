@@ -1,6 +1,6 @@
 """Compatibility with adjacent releases.
 
-Recorded messages still decode. Of the releases before 0.6.0, only those are kept that outlast a daemon: what is also
+Recorded messages still decode. Of the releases before 0.7.0, only those are kept that outlast a daemon: what is also
 stored (state, commands, statuses, events, firewall rules), and what a gate says, which runs on through upgrades.
 
 Additions of a newer release are ignored or stop this one, by the rules in `orca.version`.
@@ -86,6 +86,8 @@ def without_redirects(value: Any) -> Any:
 @pytest.mark.parametrize("piece", pieces_of(*READERS))
 def test_messages_of_an_older_release_decode_the_same(piece: Piece) -> None:
     means = without_redirects(piece.means) if piece.kind in {"to_gate", "from_gate", "gate_link"} else piece.means
+    if piece.kind == "snapshot_inventory":  # 0.7.0 sends this field, but does not read it
+        means = {key: value for key, value in means.items() if key != "reads_extensions"}
     assert covers(meaning(READERS[piece.kind](piece.content)), means), "re-record only what was never released"
 
 
@@ -201,7 +203,7 @@ def test_session_with_an_older_peer_completes(peer: dict[tuple[str, str], Piece]
     side = Side(is_dialler=role == "listener", limits=Limits(), now=Instant(0.0))
     hear(side, peer["mesh", role].content)
     (established,) = (one for one in side.effects if isinstance(one, Established))
-    assert established.version == (1 if peer is RELEASES["0.6.0"] else PROTOCOL_VERSION)
+    assert established.version == PROTOCOL_VERSION
     accepted = [(one.subject, one.priority) for one in side.effects if isinstance(one, Accepted)]
     assert accepted[0] == (b"subject", Priority.BULK)
     assert {bytes(half.received) for half in side.streams.values()} >= {b"answered", b"asked"}
@@ -239,14 +241,14 @@ def test_release_that_has_nothing_in_common_with_this_one_is_rejected_with_both_
 # Joining
 
 
-@pytest.mark.parametrize(("schema", "is_admitted"), [(7, True), (6, False)], ids=["0.6.0", "0.5.0"])
+@pytest.mark.parametrize(("schema", "is_admitted"), [(8, True), (7, False)], ids=["0.7.0", "0.6.0"])
 async def test_joiner_is_admitted_unless_it_is_too_old(peer, schema, is_admitted) -> None:
     """The recorded request has a made-up schema, so it gets that of a release."""
     (request,) = FrameReader().feed(peer["join", "joiner"].content)
     request = msgspec.msgpack.encode(msgspec.msgpack.decode(request) | {"schema": schema})
     setting = peer["join", "joiner"].means
     member = Member(at_ms=setting["wall_ms"])
-    member.state.schema = 7  # the cluster still has nodes of 0.6.0
+    member.state.schema = 8  # the cluster still has nodes of 0.7.0
     token = parse_join_token(setting["token"])
     made = CreateJoinToken(
         request_id=RequestId("t"),
@@ -267,7 +269,7 @@ async def test_joiner_is_admitted_unless_it_is_too_old(peer, schema, is_admitted
         assert isinstance(response, JoinResponse)
         assert member.state.nodes[NodeId("n-new")].name == "newcomer"
     else:
-        assert "upgrade every node to 0.6.0 first" in response.message
+        assert "upgrade every node to 0.7.0 first" in response.message
         assert "n-new" not in member.state.nodes
         assert member.state.join_tokens[token.id].uses_left == 1
 

@@ -77,9 +77,8 @@ class Pair:
         self.stalled = set()
         self._receivers = {store.record.node: Receiver(store, lambda: None) for store in (standby, *others)}
         self.receiver = self._receivers["standby"]
-        self.may_patch = True
         mesh = SimpleNamespace(connect=self._connect)
-        self.sender = Sender(owner, mesh, SystemClock(), Wakeup(), lambda: self.may_patch)
+        self.sender = Sender(owner, mesh, SystemClock(), Wakeup())
         nursery.start_soon(self.sender.run)
         for receiver in self._receivers.values():
             nursery.start_soon(receiver.run)

@@ -8,6 +8,7 @@ from contextlib import asynccontextmanager
 
 import pytest
 import trio
+from msgspec.structs import replace
 
 from consensus.state.records.failover import FailoverPhase
 from node.app_data.pool import member_store
@@ -24,6 +25,7 @@ from node.app_data.replication.receiver import Receiver
 from node.app_data.replication.send_stream.writer import SnapshotWriter
 from node.core.clock.real_clock import SystemIds
 from orca.model.failover.reports import CopyFault
+from orca.version import VERSION
 from tests.system.test_failover_pool import SMALL, directory, run, shipping_pair, until
 
 __all__ = ["directory"]
@@ -44,7 +46,8 @@ with_and_without_patches = pytest.mark.parametrize("may_patch", [True, False], i
 async def journalling_pair(directory, *, may_patch=True, **options):
     """Yield a pair whose standby has applied an increment, and so may use its journal."""
     async with shipping_pair(directory, snapshot_every_s=3600, **options) as pair:
-        pair.may_patch = may_patch
+        if not may_patch:
+            await pair.owner.update(lambda record: replace(record, wrong_patch_in=VERSION))
         await pair.confirm()
         (pair.owner.live / "rows").write_text("")
         await pair.confirm()

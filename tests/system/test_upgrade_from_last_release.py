@@ -3,9 +3,9 @@
 Isso has `failover` and a history, and Postgres has two standbys. The last release creates all of that, a Redis at a
 held port, and a user's session and webhook.
 
-Older releases create the same, and then stop all their daemons for the upgrade. The long run has 0.5.0, which stores no
-variables. The nightly run adds 0.4.0, which has no gate and knows its users only by name, and 0.3.0, which has no
-journals, held ports or single sign-on.
+Older releases create the same, and then stop all their daemons for the upgrade. The long run has 0.6.0. The nightly run
+adds 0.5.0, which stores no variables, 0.4.0, which has no gate and knows its users only by name, and 0.3.0, which has
+no journals, held ports or single sign-on.
 """
 
 import contextlib
@@ -36,6 +36,7 @@ from tests.support.hosts.releases import (
     RELEASE_0_3,
     RELEASE_0_4,
     RELEASE_0_5,
+    RELEASE_0_6,
     export_commit,
     working_tree,
 )
@@ -54,7 +55,8 @@ pytestmark = [pytest.mark.steps, pytest.mark.medium]
 # steps would run out of order, and on a second cluster.
 RELEASES_SINCE_0_4 = [
     LAST_RELEASE,
-    pytest.param(RELEASE_0_5, marks=pytest.mark.long),
+    pytest.param(RELEASE_0_6, marks=pytest.mark.long),
+    pytest.param(RELEASE_0_5, marks=pytest.mark.nightly),
     pytest.param(RELEASE_0_4, marks=pytest.mark.nightly),
 ]
 RELEASES = [*RELEASES_SINCE_0_4, pytest.param(RELEASE_0_3, marks=pytest.mark.nightly)]
@@ -344,7 +346,7 @@ def test_push_finds_the_directory_and_uses_the_stored_variables_or_waits_for_the
     cluster.orca("start", "notes/web")
     containers = cluster.container_starts()
 
-    if commit != LAST_RELEASE:
+    if commit not in {LAST_RELEASE, RELEASE_0_6}:
         assert "has not stored: KEY; nothing was changed" in laptop.run(*push).err
         cluster.orca("deploy", "notes")
     laptop.run(*push).good()

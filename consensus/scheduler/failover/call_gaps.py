@@ -1,7 +1,6 @@
 """Find the output that is not held because of the rest of the cluster: its hosts, and its other projects. No I/O."""
 
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Final
 
 from consensus.scheduler.failover.service_gaps import TURN_ON
 from consensus.state.cluster import ClusterState
@@ -13,9 +12,6 @@ from orca.model.replicas.replication import replicates_itself
 from orca.model.spec.connectivity import network_id
 from orca.model.spec.job_derivation import is_run
 from orca.model.spec.service import RuntimeKind, ServiceSpec
-from orca.release import version_numbers
-
-_HOLDS_ALL_OUTPUT_SINCE: Final = version_numbers("0.7.0")
 
 
 class CallGaps:
@@ -32,15 +28,10 @@ class CallGaps:
         for spec in specs:
             yield from self._opt_out_gaps(spec)
 
-        hosts = self._hosts_of(specs)
-        # A route's responses are held by the node that the client chose, which can be any.
-        has_routes = any(spec.routes for spec in specs)
-        yield from _release_gaps(list(self._nodes.values()) if has_routes else hosts)
-
         # The daemon itself holds what a WebAssembly guest sends.
         containers = [spec for spec in specs if spec.runtime is RuntimeKind.DOCKER]
         if containers:
-            yield from _packet_gaps(hosts, containers)
+            yield from _packet_gaps(self._hosts_of(specs), containers)
 
     def _opt_out_gaps(self, spec: ServiceSpec) -> Iterator[ProtectionGap]:
         if spec.fails_over or is_run(spec) or spec.schedule is not None:
@@ -57,17 +48,6 @@ class CallGaps:
             if (group := self._state.failover.get(spec.project)) is not None:
                 nodes.update(group.members)
         return [facts for node, facts in self._nodes.items() if node in nodes]
-
-
-def _release_gaps(hosts: Sequence[NodeFacts]) -> Iterator[ProtectionGap]:
-    names = []
-    for facts in hosts:
-        version = version_numbers(facts.version)
-        if version and version < _HOLDS_ALL_OUTPUT_SINCE and not facts.is_witness:
-            names.append(facts.name)
-    if names:
-        problem = f"not all output is held on {', '.join(sorted(names))}, where Orca is older than 0.7.0"
-        yield ProtectionGap(kind=GapKind.CALL, problem=problem, fix="run `orca upgrade`")
 
 
 def _packet_gaps(hosts: Sequence[NodeFacts], containers: Sequence[ServiceSpec]) -> Iterator[ProtectionGap]:

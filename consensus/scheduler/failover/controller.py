@@ -17,7 +17,6 @@ from consensus.failover.ownership import (
     in_quorum,
     is_pausing,
     wake_at_ms,
-    with_settings,
     working_owner,
 )
 from consensus.failover.reports import Reports, can_fail_over, following_standbys, reports_of
@@ -45,7 +44,6 @@ from consensus.state.queries.volumes.groups import allocations_using
 from consensus.state.queries.witnesses import relies_on_witness
 from consensus.state.records.failover import FailoverGroup, FailoverPhase, VolumeChange
 from consensus.state.records.restores import ProjectRestore
-from consensus.state.schema_changes import SchemaChange
 from orca.model.failover.reports import CopyFault
 from orca.model.failover.settings import FailoverSpec
 from orca.model.ids import AllocationId, NodeId, ProjectName, ServiceId
@@ -182,17 +180,13 @@ def _step(
     # Otherwise the next plain removal of the project would take its volumes out of the pool too.
     if group.is_emptying and (project.specs or not group.claimed_ids):
         return replace(group, is_emptying=False)
-    if project.settings is not None and (changed := _with_settings(situation, group, project.settings)) != group:
-        return changed
+    if project.settings is not None:
+        changed = toward_settings(group, project.settings, _earliest_ms(situation))
+        if changed != group:
+            return changed
     if (judged := OwnerHealth(situation, project, group, evidence.reports).with_stall()) != group:
         return judged
     return _step_ownership(situation, project, group, evidence, ids)
-
-
-def _with_settings(situation: SchedulingContext, group: FailoverGroup, settings: FailoverSpec) -> FailoverGroup:
-    if situation.state.schema < SchemaChange.HISTORY_AFTER_DEPLOYS:
-        return group if settings == group.settings else with_settings(group, settings)
-    return toward_settings(group, settings, _earliest_ms(situation))
 
 
 def _earliest_ms(situation: SchedulingContext) -> WallMs:

@@ -9,7 +9,7 @@ from orca.model.units import WallMs
 
 SCHEMA: Final = 9
 """The latest schema that this release supports; see `consensus.state.schema`."""
-OLDEST_WORKING_SCHEMA: Final = 7
+OLDEST_WORKING_SCHEMA: Final = 8
 """The schema of the oldest release that this one runs beside. A state below it is only read and upgraded."""
 FIRST_SCHEMA: Final = 1
 """The `since` of the commands that finish an upgrade from any schema: those that register or remove a node."""

@@ -1,7 +1,5 @@
 """Commands that manage notification channels and track deliveries."""
 
-from typing import ClassVar
-
 from consensus.state.commands.base import Change, CommandPart, SystemCommand
 from orca.model.events import Severity
 from orca.model.ids import ChannelName, NodeId, ProjectName, SecretId
@@ -13,8 +11,6 @@ class PutChannel(Change, frozen=True, kw_only=True, tag="put_channel"):
 
     The URL is stored in `secret`, because for most services it is enough to post messages.
     """
-
-    fields_since: ClassVar[dict[str, int]] = {"daily_at": 8, "time_zone": 8}
 
     channel: ChannelName
     secret: SecretId

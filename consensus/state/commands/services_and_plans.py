@@ -144,8 +144,6 @@ class RemoveServices(Change, frozen=True, kw_only=True, tag="remove_services"):
     `deletes_preview`, the project is a preview, which expires at once.
     """
 
-    fields_since: ClassVar[dict[str, int]] = {"deletes_preview": 8}
-
     services: tuple[ServiceId, ...] = ()
     project: ProjectName | None = None
     lock: str = ""

@@ -28,8 +28,6 @@ class ReserveVolumes(SystemCommand, frozen=True, kw_only=True, tag="reserve_volu
     `open_ports` are the host ports of the services that are being adopted with their volumes.
     """
 
-    fields_since: ClassVar[dict[str, int]] = {"open_ports": 8}
-
     reservations: tuple[Reservation, ...]
     seeds: dict[str, str] = msgspec.field(default_factory=dict)
     open_ports: dict[ServiceId, tuple[int, ...]] = msgspec.field(default_factory=dict)

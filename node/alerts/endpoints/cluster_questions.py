@@ -200,7 +200,7 @@ class AskEndpoints:
         )
         found = await trio.to_thread.run_sync(digest, facts, period, page.observation, page.silent)
 
-        assert found.overview is not None, "only an older node leaves it out"
+        assert found.overview is not None, "every digest has one"
         summarizer = self.queries.summarizer
         if summarizer.worded(found.overview).is_pending:
             with trio.move_on_after(wait_s):

@@ -67,7 +67,7 @@ class DailySummaries:
         period = {"since_ms": due_ms - DAY_MS, "utc_offset_s": int(offset.total_seconds())}
         digest = await self._read(caller, "/v1/alerts/summary", prose=True, **period)
 
-        assert digest.overview is not None, "only an older node leaves it out"
+        assert digest.overview is not None, "every digest has one"
         lines = [*describe_overview(digest.overview), *digest.gaps, "orca alerts summary --since 24h"]
         self.written[channel.name] = Announcement(
             topic=topic, channel=channel.name, at_ms=due_ms, title="daily summary", text="\n".join(lines)

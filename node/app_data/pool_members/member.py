@@ -10,7 +10,6 @@ from msgspec.structs import replace
 from consensus.failover.ownership import is_versioned_in
 from consensus.state.queries.updates.status import running_update
 from consensus.state.records.failover import FailoverGroup, FailoverPhase
-from consensus.state.schema_changes import SchemaChange
 from node.app_data.history.keeper import HistoryKeeper
 from node.app_data.pool import subvolumes
 from node.app_data.pool.context import PoolContext
@@ -314,13 +313,10 @@ class Member:
 
     async def _find_live_position(self) -> None:
         position = None
-        if self.sender is None and self._knows_patches():
+        if self.sender is None:
             with suppress(ConflictError):  # then its snapshot counts, and a standby with patches wins an election
                 position = await on_disk(self.store.find_live_position)
         self._live_position = position
-
-    def _knows_patches(self) -> bool:
-        return self._context.state.schema >= SchemaChange.PATCHES
 
     async def _adopt(self, group: FailoverGroup) -> None:
         """Store a later version of the group, after ending what it no longer allows."""
@@ -406,7 +402,7 @@ class Member:
         """Start those of the owner's tasks that the record allows."""
         store = self.store
         if self.sender is None and store.record.may_send(store.pool.mount):
-            self.sender = Sender(store, self._context.mesh, self._context.clock, self._progress, self._knows_patches)
+            self.sender = Sender(store, self._context.mesh, self._context.clock, self._progress)
             self._sending = StoppableTask(nursery, self.sender.run)
 
         if self.ownership is None and store.record.may_serve(store.pool.mount):

@@ -35,8 +35,6 @@ class ConfirmHere(Protocol):
 class _Request(WriteHold, frozen=True, kw_only=True):
     """The owner responds with the hold. Before that it sends `_PROGRESS`."""
 
-    reads_progress: bool = True
-    """An owner of 0.6.0 sends no progress without it."""
     may_use_lease: bool = False
 
 

@@ -73,8 +73,6 @@ class Inventory(msgspec.Struct, frozen=True, kw_only=True):
     snapshots: tuple[SnapshotId, ...] = ()
     newest: SnapshotId | None = None
     verified_at_ms: WallMs | None = None
-    reads_extensions: bool = True
-    """Without it, an owner of 0.6.0 sends only the kernel's commands (see `send_stream`)."""
     journal_end: SnapshotId | None = None
     is_journal_open: bool = False
     lease_s: float = 0.0

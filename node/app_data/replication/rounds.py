@@ -1,6 +1,5 @@
 """Run one round of the owner's at a time, as `shipping` plans it: find no change, make a patch or take a snapshot."""
 
-from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 from typing import NamedTuple
@@ -47,13 +46,12 @@ class _Result(NamedTuple):
 
 
 class Rounds:
-    """Works while `run` runs. `may_patch` returns whether every node of the cluster knows patches."""
+    """Works while `run` runs."""
 
-    def __init__(self, store: MemberStore, shipping: Shipping, clock: Clock, may_patch: Callable[[], bool]) -> None:
+    def __init__(self, store: MemberStore, shipping: Shipping, clock: Clock) -> None:
         self._store = store
         self._shipping = shipping
         self._clock = clock
-        self._may_patch = may_patch
         self._increments = IncrementReader()
         self._latest: _Result | None = None
         self.has_nested_subvolumes = False
@@ -83,7 +81,7 @@ class Rounds:
         shipping = self._shipping
         store = self._store
         is_exact = shipping.has_new_tickets or not self._is_settled
-        shipping.may_patch = self._may_patch() and store.record.trusts_patches and not self.has_nested_subvolumes
+        shipping.may_patch = store.record.trusts_patches and not self.has_nested_subvolumes
         tickets = shipping.begin_round(trio.current_time())
         began_ms = self._clock.wall()
         previous = store.record.newest

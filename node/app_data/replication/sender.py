@@ -54,20 +54,15 @@ NESTED: Final = "a volume contains a btrfs subvolume, which snapshots leave out;
 
 
 class Sender:
-    """Runs the rounds and the offers while this node may send. It notifies `progress` when `shipping` has changed.
+    """Runs the rounds and the offers while this node may send. It notifies `progress` when `shipping` has changed."""
 
-    `may_patch` returns whether every node of the cluster knows patches.
-    """
-
-    def __init__(
-        self, store: MemberStore, mesh: Mesh, clock: Clock, progress: Wakeup, may_patch: Callable[[], bool]
-    ) -> None:
+    def __init__(self, store: MemberStore, mesh: Mesh, clock: Clock, progress: Wakeup) -> None:
         self._store = store
         self._mesh = mesh
         self._clock = clock
         self._progress = progress
         self.shipping = Shipping(store.record, trio.current_time())
-        self._rounds = Rounds(store, self.shipping, clock, may_patch)
+        self._rounds = Rounds(store, self.shipping, clock)
         self.failure = ""
         """Why no snapshot can be taken."""
         self._tasks: dict[NodeId, StoppableTask] = {}

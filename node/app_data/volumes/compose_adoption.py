@@ -7,7 +7,6 @@ import trio
 
 from consensus.driver import ReplicaDriver
 from consensus.state.commands import Reservation, ReserveVolumes
-from consensus.state.schema_changes import SchemaChange
 from node.core.state.proposer import raise_if_rejected
 from orca.errors import ConflictError, InvalidRequestError, NotAvailableError, OrcaError
 from orca.model.ids import NodeId, ProjectName, ServiceId, dns_label
@@ -160,8 +159,6 @@ class ComposeAdoption:
     async def _record(
         self, project: ProjectName, links: Iterable[VolumeLink], open_ports: dict[ServiceId, tuple[int, ...]]
     ) -> None:
-        if self._replica.state.schema < SchemaChange.FIREWALLED_PORTS:
-            open_ports = {}  # every port that is published by then stays open
         reservations = tuple(
             Reservation(volume=f"{project}/{one.volume}", path="", nodes=one.nodes, engine_name=one.engine_name)
             for one in links

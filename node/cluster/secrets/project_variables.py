@@ -12,7 +12,6 @@ from msgspec.structs import replace
 from consensus.state.commands import EncryptedEntry, PutSecrets, PutServices
 from consensus.state.queries.services.releases import services_of
 from consensus.state.records.services import ServiceRecord
-from consensus.state.schema_changes import SchemaChange
 from node.cluster.secrets.encryption_interface import Vault
 from node.core.secrets.credential_masking import MASK
 from node.core.state.proposer import Proposer
@@ -22,7 +21,6 @@ from orca.model.ids import ProjectName, SecretId, StateRevision
 from orca.model.images.pins import without_pin
 from orca.model.secrets.references import SECRET_NAME, is_internal, split_secret_id
 from orca.model.sources.variables import (
-    EARLIER_BYTES_MAX,
     STORED_BYTES_MAX,
     ProjectVariables,
     SetVariablesRequest,
@@ -51,17 +49,10 @@ class VariableStore:
             variables=variables.masked(MASK) if is_masked else variables,
             version=version,
             is_masked=is_masked,
-            can_store=True,
             secrets=tuple(sorted(split_secret_id(secret)[1] for secret in own)),
             from_git=tuple(record.id for record in services_of(state, project) if _is_from_git(record)),
-            can_store_files=True,
-            bytes_max=self._bytes_max,
             secret_digests={split_secret_id(secret)[1]: self._digest(secret) for secret in readable},
         )
-
-    @property
-    def _bytes_max(self) -> int:
-        return STORED_BYTES_MAX if self.proposer.state.schema >= SchemaChange.REMEMBERED_INPUTS else EARLIER_BYTES_MAX
 
     def _digest(self, secret: SecretId) -> str:
         record = self.proposer.state.secrets[secret]
@@ -95,9 +86,9 @@ class VariableStore:
         if not SECRET_NAME.fullmatch(project):
             raise InvalidRequestError(f"invalid project name {project[:80]!r}")
         content = msgspec.json.encode(variables)
-        if len(content) > self._bytes_max:
+        if len(content) > STORED_BYTES_MAX:
             raise PayloadTooLargeError(
-                f"the variables of {project} have {len(content)} bytes; the limit is {self._bytes_max}"
+                f"the variables of {project} have {len(content)} bytes; the limit is {STORED_BYTES_MAX}"
             )
         key_version, ciphertext = self.vault.seal(variables_secret(project), content)
         return EncryptedEntry(secret=variables_secret(project), key_version=key_version, ciphertext=ciphertext)

@@ -8,7 +8,7 @@ from typing import Final
 from orca.errors import PeerProtocolError
 
 PROTOCOL_VERSION: Final = 2
-"""Version of the node-to-node mesh protocol. Version 2 has the same frames, and marks a release after 0.6.0."""
+"""Version of the node-to-node mesh protocol. Version 2 has the same frames, and began with release 0.7.0."""
 
 PROTOCOL_VERSION_LEAST: Final = 1
 """Oldest supported version. Two nodes use the newest version that both support."""

@@ -138,7 +138,7 @@ class Reply(msgspec.Struct, frozen=True, tag=True):
 
 
 class Grant(msgspec.Struct, frozen=True, tag=True):
-    """Carries the token of a `permit`, with which the gate confirms unchanged data itself. 0.6.0 does not know it."""
+    """Carries the token of a `permit`, with which the gate confirms unchanged data itself."""
 
     permit: Permit
 

@@ -16,7 +16,6 @@ from node.core.tasks.callback_hooks import Hook
 from node.core.tasks.wakeup import Wakeup
 from node.ingress.gate.launcher import LOG_NAME, current_build, find_gates, start_guard
 from node.ingress.gate.messages import (
-    FOR_PACKETS,
     Adopt,
     Applied,
     Confirm,
@@ -204,8 +203,6 @@ class GateProcesses:
         gate.table = table
 
         wanted = set(self.listeners) if gate is self._active else set()
-        if not self._is_current(gate):  # it would try to accept on them, if it is of 0.6.0
-            wanted = {entrance for entrance in wanted if entrance.kind != FOR_PACKETS}
         for entrance in gate.entrances - wanted:
             gate.channel.send(Unlisten(entrance))
         for entrance in wanted - gate.entrances:
@@ -278,7 +275,7 @@ class GateProcesses:
             return
         gate.channel.send(Reply(request.number, is_done=True))
 
-        # A gate of another build may not know permits, or may check the data in another way.
+        # A gate of another build may check the data in another way.
         if gate.hello is not None and gate.hello.build == self._build:
             issued = self.issue_permit(request.hold, gate.path)
             if issued is not None:

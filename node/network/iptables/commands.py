@@ -127,21 +127,7 @@ class Kernel:
             for name, chains in rules.items():
                 rules[name] = with_checksum({**chains, **self._relay_rules[name]}, self._chains.checksum)
             await run_command(_RESTORE, restore_input(rules))
-            is_first = not self._written
             self._written = rules
-        if is_first:
-            await self._remove_redirects()
-
-    async def _remove_redirects(self) -> None:
-        """Remove the chains with which 0.6.0 has sent calls to its gate."""
-        chains = self._chains
-        if not await succeeds(_iptables("nat", "-S", chains.host)):
-            return
-        for table in ("filter", "nat"):
-            await succeeds(_iptables(table, "-D", "OUTPUT", "-j", chains.host))
-            for chain in (chains.held, chains.host):
-                await succeeds(_iptables(table, "-F", chain))
-                await succeeds(_iptables(table, "-X", chain))
 
     async def clear_local(self) -> bool:
         """Remove the rules for replicas, which leaves TCP to the relay. Return whether that succeeded."""
@@ -165,7 +151,6 @@ class Kernel:
         for table, chain in inner:
             await succeeds(_iptables(table, "-F", chain))
             await succeeds(_iptables(table, "-X", chain))
-        await self._remove_redirects()
         await self.ports.uninstall()
         await succeeds(["ip", "address", "del", f"{self._node}/32", "dev", "lo"])
 

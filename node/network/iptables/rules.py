@@ -49,9 +49,6 @@ class Chains:
         self.input = f"ORCA-IN-{suffix}"
         self.sealed = f"ORCA-SEAL-{suffix}"
         self.forward = f"ORCA-FWD-{suffix}"
-        self.held = f"ORCA-HOLD-{suffix}"
-        self.host = f"ORCA-HOST-{suffix}"
-        """Only a daemon of 0.6.0 or earlier writes these two, so an upgrade removes them."""
         self.ports = f"ORCA-PORT-{suffix}"
         self.checksum = f"ORCA-SUM-{suffix}"
 

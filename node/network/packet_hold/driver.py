@@ -9,7 +9,6 @@ import structlog
 import trio
 
 from consensus.state.cluster import ClusterState
-from consensus.state.schema_changes import SchemaChange
 from node.core.clock.polling import next_poll_at
 from node.core.state.observed_state_watch import WatchedObservedTable
 from node.core.tasks.callback_hooks import Hook
@@ -75,7 +74,7 @@ class PacketHold:
         self._listed_with: object = None
         """The attachments of this node's replicas at the last listing."""
         self._plan: Plan | None = None
-        self._written: tuple[Plan, bool] | None = None
+        self._written: Plan | None = None
         """The plan in the tables, and whether they include the backstop."""
         self._generation = 0
         self._may_have_tables = True
@@ -182,11 +181,9 @@ class PacketHold:
         self._listed_with = attachments
 
     async def _try_to_write(self, plan: Plan) -> None:
-        # Until then this node may go back to 0.6.0, which would never remove the backstop.
-        has_backstop = self._state().schema >= SchemaChange.BACKSTOP
         try:
-            if (plan, has_backstop) != self._written:
-                await self._write(plan, has_backstop=has_backstop)
+            if plan != self._written:
+                await self._write(plan)
         except OSError as error:
             problem = f"that needs root, Linux 5.13, nftables and NFQUEUE ({error.strerror or error})"
             if problem != self.problem:
@@ -195,7 +192,7 @@ class PacketHold:
         else:
             self.problem = ""
 
-    async def _write(self, plan: Plan, *, has_backstop: bool) -> None:
+    async def _write(self, plan: Plan) -> None:
         """Raises OSError. The queues exist before the rules lead to them, and until they no longer do."""
         self._written = None
         owner = self._owner()
@@ -208,7 +205,7 @@ class PacketHold:
         def write() -> int:
             tables = {}
             for ip in _ip_versions():
-                for queues in (numbers, None) if has_backstop else (numbers,):
+                for queues in (numbers, None):  # the table without queues is the backstop
                     rules = Rules(ip, self._tunnel, self._directory.range, queues)
                     tables[self._table(ip, is_owned=queues is not None)] = rules.chains(plan)
             write_tables(owner, tables)
@@ -216,7 +213,7 @@ class PacketHold:
 
         self._may_have_tables = True
         self._generation = await trio.to_thread.run_sync(write)
-        self._written = (plan, has_backstop)
+        self._written = plan
         self._keep_only({(), *plan.queues})
 
     async def _remove(self) -> None:

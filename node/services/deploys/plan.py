@@ -62,5 +62,5 @@ class DeployPlan:
             has_images = "." in confirmed
             check_plan("deploy", confirmed, present if has_images else present.partition(".")[0])
         elif not self.asked.accepts_harm and (harms := self.harms(state)):
-            hint = "if you mean it, deploy with --yes and a CLI of 0.7.0 or later; in the API, add `accepts_harm=true`"
+            hint = "if you mean it, deploy with --yes; in the API, add `accepts_harm=true`"
             raise ConsentRequiredError.of([harm.text for harm in harms], plan=self.digest(state), hint=hint)

@@ -12,7 +12,6 @@ from msgspec.structs import replace
 
 from consensus.state.queries.updates.status import is_rehearsal, rehearsed_project, running_update
 from consensus.state.records.updates import UpdateRecord
-from consensus.state.schema_changes import SchemaChange
 from node.app_data.backups.server_scripts import running_databases
 from node.app_data.failover.setup import Failover
 from node.cluster.setup import ClusterServices
@@ -88,9 +87,7 @@ class Inspector:
             case ReadDatabases():
                 databases = await self._read_databases(request)
                 if update.control is None:  # without a control, the counts would only take space in the state
-                    databases = {name: replace(database, rows={}) for name, database in databases.items()}
-                if update.control is None or self._replica.state.schema < SchemaChange.TABLE_CHECKSUMS:
-                    databases = {name: replace(database, checksums={}) for name, database in databases.items()}
+                    databases = {name: replace(found, rows={}, checksums={}) for name, found in databases.items()}
                 return Inspection(findings=Findings(databases=databases))
             case ReadLog():
                 return Inspection(lines=await self._read_log(request))

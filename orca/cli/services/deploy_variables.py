@@ -13,7 +13,7 @@ from orca.commands.deploy import DeployInput
 from orca.errors import ForbiddenError, InvalidRequestError, OrcaError, PayloadTooLargeError
 from orca.model.deploys.harm import Harm, HarmKind
 from orca.model.ids import ProjectName
-from orca.model.sources.variables import Choices, ProjectVariables, VariablesReply
+from orca.model.sources.variables import ProjectVariables, VariablesReply
 from orca.model.units import format_bytes
 from orca.specs.remembered_inputs import forget, listed, notices, to_store
 from orca.specs.replaced_inputs import Comparison, compare, lost_values
@@ -89,19 +89,11 @@ def _with_project(
         harms += [_describe(found) for found in (*comparisons, *lost_values(sources)) if found.harm]
     assert kept is not None, "a project has a load"
 
-    if not reply.can_store_files:
-        # Such a node knows no checkouts, so that every edit would look like a slip.
-        warnings += [f"this deploy {harm}" for harm in harms]
-        harms = []
-        if kept.contents.keys() - kept.files.keys() or kept.choices != Choices():
-            warnings.append(f"{project} remembers neither options nor files other than env files until the upgrade")
-        kept = replace(kept, contents={}, tracked={}, senders={})
-
     _check_size(project, kept, reply.bytes_max)
     found = (Harm(kind=HarmKind.STORED_VALUES, project=project, text=text) for text in dict.fromkeys(harms))
     return replace(
         given,
-        variables={**given.variables, project: kept} if reply.can_store and not reply.is_masked else given.variables,
+        variables=given.variables if reply.is_masked else {**given.variables, project: kept},
         warnings=(*given.warnings, *dict.fromkeys(warnings)),
         harms=(*given.harms, *found),
     )

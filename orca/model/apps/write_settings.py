@@ -17,7 +17,7 @@ _MOSQUITTO_IMAGE: Final = re.compile(r"(.*/)?eclipse-mosquitto([:@][^/]*)?")
 
 
 class WriteSetting(NamedTuple):
-    """What Orca does for the makers' own images of one server, in a cluster with `schema` or a later one.
+    """What Orca does for the makers' own images of one server.
 
     It `can_apply` the setting unless the service's command or volumes rule that out. `effect` is for the deploy to say.
     """
@@ -25,7 +25,6 @@ class WriteSetting(NamedTuple):
     is_image: Callable[[ServiceSpec], bool]
     can_apply: Callable[[ServiceSpec], bool]
     data_directory: str
-    schema: int
     effect: str
 
 
@@ -44,14 +43,12 @@ REDIS: Final = WriteSetting(
     is_image=lambda spec: bool(official_program(spec)),
     can_apply=can_get_append_only_file,
     data_directory="/data",
-    schema=1,
     effect="writes each change to an append-only file before it replies",
 )
 MOSQUITTO: Final = WriteSetting(
     is_image=_is_mosquitto,
     can_apply=_starts_mosquitto_on_a_volume,
     data_directory="/mosquitto/data",
-    schema=8,
     effect="saves its messages after each change",
 )
 

@@ -1,9 +1,6 @@
 """What a project remembers of its deploys' inputs: variables, untracked files, and the choice of Compose files.
 
 They are stored as one secret, which no service can refer to. `orca.specs.stored_variables` applies them.
-
-Release 0.6.0 reads the same secret, and drops the fields that it does not know. That is why values set by hand are
-marked lines of a file: while a cluster is upgraded, a node of that release can lose the mark, but not the value.
 """
 
 import enum
@@ -20,8 +17,6 @@ SECRET_SUFFIX: Final = "/.variables"  # noqa: S105 - a name
 DEFAULT_FILE: Final = ".env"
 STORED_BYTES_MAX: Final = 2 * 2**20
 """The limit of the encoded secret. It is half of what one Raft entry holds, which leaves the rest to the specs."""
-EARLIER_BYTES_MAX: Final = 128 * 2**10
-"""The limit until every node is upgraded from release 0.6.0."""
 
 
 def variables_secret(project: ProjectName) -> SecretId:
@@ -196,19 +191,19 @@ def literal(value: str) -> str:
 class VariablesReply(msgspec.Struct, frozen=True, kw_only=True):
     """The stored variables of a project. A viewer gets the names alone, and `is_masked`.
 
-    `version` is 0 if there are none. `can_store` is true in every response, and `can_store_files` in all but those of
-    release 0.6.0. `secrets` are the names of the project's secrets, and a deployer gets their SHA-256 in
-    `secret_digests`. `from_git` are the services that only pushes and webhooks have deployed.
+    `version` is 0 if there are none. `secrets` are the names of the project's secrets, and a deployer gets their
+    SHA-256 in `secret_digests`. `from_git` are the services that only pushes and webhooks have deployed. `can_store`
+    and `can_store_files` are always true: a CLI of 0.7.0 stores less without them.
     """
 
     variables: ProjectVariables = ProjectVariables()
     version: StateRevision = StateRevision(0)
     is_masked: bool = False
-    can_store: bool = False
+    can_store: bool = True
     secrets: tuple[str, ...] = ()
     from_git: tuple[ServiceId, ...] = ()
-    can_store_files: bool = False
-    bytes_max: int = EARLIER_BYTES_MAX
+    can_store_files: bool = True
+    bytes_max: int = STORED_BYTES_MAX
     secret_digests: dict[str, str] = {}
 
 

@@ -1,11 +1,10 @@
 """Per-service settings of the ingress proxy."""
 
 import enum
-from typing import Annotated, Final
+from typing import Final
 
 import msgspec
 
-from orca.model.compatibility.fields import Since
 from orca.model.spec.route_rules import NO_RULES, RouteRules
 
 
@@ -97,7 +96,7 @@ class IngressSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
     preview_header: str = ""
     unheld_ports: tuple[int, ...] = ()
     tunnel: bool | None = None
-    unheld_calls: Annotated[tuple[str, ...], Since(8)] = ()
+    unheld_calls: tuple[str, ...] = ()
 
 
 _PRIVATE_SUFFIXES: Final = ("localhost", "local", "internal", "lan", "home.arpa", "invalid", "onion")

@@ -51,7 +51,7 @@ PARTS = (
 )  # fmt: skip
 """`wear` is early, because the deletion of other projects' snapshots would count as its writes."""
 COMPARED = {"writes": (WRITE_ROWS, 1), "output": (OUTPUT_ROWS, 3)}
-"""The parts that also measure the last release, with their rows and how often each is measured."""
+"""The parts that also measure release 0.6.0, with their rows and how often each is measured."""
 ROUNDS = 3
 LOAD_S = 8
 IDLE_PROJECTS = 10
@@ -516,6 +516,6 @@ if __name__ == "__main__":
     writes = parser.add_argument_group("the parts `writes` and `output`")
     writes.add_argument("--row", action="append", choices=[*WRITE_ROWS, *OUTPUT_ROWS], help="measure only these rows")
     writes.add_argument("--seconds", type=float, default=30, help="for a figure; many take a fixed share of it")
-    writes.add_argument("--no-baseline", action="store_true", help="leave out the last release")
+    writes.add_argument("--no-baseline", action="store_true", help="leave out release 0.6.0")
     writes.add_argument("--full-database", action="store_true", help="write all 5 GB of the large database")
     sys.exit(0 if main(parser.parse_args()) else 1)

@@ -1,4 +1,4 @@
-"""Real daemons of 0.5.0 and 0.6.0 beside this release."""
+"""Real daemons of 0.6.0 and 0.7.0 beside this release."""
 
 import contextlib
 
@@ -7,13 +7,13 @@ import pytest
 
 from orca.model.spec.service import ContainerImage, PullPolicy, ServiceSpec
 from tests.process.daemon.test_registry_logins import DockerPeer
-from tests.support.hosts.releases import LAST_RELEASE, RELEASE_0_5, export_commit
+from tests.support.hosts.releases import LAST_RELEASE, RELEASE_0_6, export_commit
 from tests.support.images import ensure_image, remove_by_label, why_no_docker
 from tests.support.local_cluster import CHANGED, SETTLE_S, Cluster
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.long
-STEP = "upgrade every node to 0.6.0 first, or stop all daemons"
+STEP = "upgrade every node to 0.7.0 first, or stop all daemons"
 
 
 def use(node, commit):
@@ -46,7 +46,7 @@ def assert_refuses_to_start(node):
 
 
 def test_node_that_is_upgraded_too_early_exits_and_its_release_starts_again(tmp_path):
-    with cluster_of(tmp_path, RELEASE_0_5, RELEASE_0_5, RELEASE_0_5) as cluster:
+    with cluster_of(tmp_path, RELEASE_0_6, RELEASE_0_6, RELEASE_0_6) as cluster:
         cluster.start()
         cluster.wait_settled()
         cluster.write("word", "before")
@@ -56,7 +56,7 @@ def test_node_that_is_upgraded_too_early_exits_and_its_release_starts_again(tmp_
         use(early, None)
         assert_refuses_to_start(early)
 
-        use(early, RELEASE_0_5)
+        use(early, RELEASE_0_6)
         early.start()
         cluster.write("word", "after", through=early)
         cluster.wait_values("word", ["before", "after"])
@@ -67,7 +67,7 @@ def test_node_that_is_upgraded_too_early_exits_and_its_release_starts_again(tmp_
 def test_containers_outlast_a_refused_start_and_an_all_stop_upgrade(tmp_path):
     image = ContainerImage(image=ensure_image(), pull=PullPolicy.NEVER, command=("sleep", "600"))
     spec = ServiceSpec(name="sleeper", source=image, replicas=2)
-    with cluster_of(tmp_path, RELEASE_0_5, RELEASE_0_5) as cluster, contextlib.ExitStack() as cleanup:
+    with cluster_of(tmp_path, RELEASE_0_6, RELEASE_0_6) as cluster, contextlib.ExitStack() as cleanup:
         cluster.nodes = [DockerPeer(node.directory, name=node.name, env=node.env) for node in cluster.nodes]
         first, second = cluster.nodes
         cleanup.callback(lambda: remove_by_label(f"orca.cluster={first.cluster}"))
@@ -90,8 +90,8 @@ def test_containers_outlast_a_refused_start_and_an_all_stop_upgrade(tmp_path):
         assert first.started_at() == started_at
 
 
-def test_straggler_of_an_all_stop_upgrade_is_rejected_once_and_admitted_with_0_6_0(tmp_path):
-    with cluster_of(tmp_path, RELEASE_0_5, RELEASE_0_5, RELEASE_0_5) as cluster:
+def test_straggler_of_an_all_stop_upgrade_is_rejected_once_and_admitted_with_0_7_0(tmp_path):
+    with cluster_of(tmp_path, RELEASE_0_6, RELEASE_0_6, RELEASE_0_6) as cluster:
         cluster.start()
         cluster.wait_settled()
         cluster.write("word", "before")
@@ -110,7 +110,7 @@ def test_straggler_of_an_all_stop_upgrade_is_rejected_once_and_admitted_with_0_6
         until(lambda: "rejected peer" in leader.log, "the leader logs it", SETTLE_S)
         assert straggler.quorum()["leader"] is None
 
-        # Its record still says 0.5.0 when it connects.
+        # Its record still says 0.6.0 when it connects.
         restart(straggler, LAST_RELEASE)
         cluster.write("word", "after", through=straggler)
         cluster.wait_values("word", ["before", "after"])
@@ -118,7 +118,7 @@ def test_straggler_of_an_all_stop_upgrade_is_rejected_once_and_admitted_with_0_6
 
 
 @pytest.mark.parametrize(
-    ("founder", "joiner"), [(None, RELEASE_0_5), (RELEASE_0_5, None)], ids=["old joiner", "old cluster"]
+    ("founder", "joiner"), [(None, RELEASE_0_6), (RELEASE_0_6, None)], ids=["old joiner", "old cluster"]
 )
 def test_join_across_the_gap_fails_with_the_step(tmp_path, founder, joiner):
     with cluster_of(tmp_path, founder, joiner) as cluster:
@@ -128,7 +128,7 @@ def test_join_across_the_gap_fails_with_the_step(tmp_path, founder, joiner):
         assert_refuses_to_start(second)
 
 
-def test_nodes_of_0_6_0_and_this_release_join_each_other(tmp_path):
+def test_nodes_of_0_7_0_and_this_release_join_each_other(tmp_path):
     with cluster_of(tmp_path, LAST_RELEASE, None, LAST_RELEASE) as cluster:
         cluster.nodes[0].start()
         for member, joiner in zip(cluster.nodes, cluster.nodes[1:], strict=False):

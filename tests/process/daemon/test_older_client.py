@@ -7,11 +7,9 @@ import sys
 import pytest
 
 from tests.support.daemon import running_node
-from tests.support.hosts.releases import export_commit
+from tests.support.hosts.releases import LAST_RELEASE, RELEASE_0_6, export_commit
 
 pytestmark = pytest.mark.long
-RELEASE_0_5 = "310a42d9"
-RELEASE_0_6 = "f8890117"
 
 
 def released_cli(commit, node, *arguments):
@@ -23,14 +21,14 @@ def released_cli(commit, node, *arguments):
 
 def test_supported_client_works_and_an_older_one_prints_the_step_to_take():
     with running_node() as node:
-        assert released_cli(RELEASE_0_6, node, "quota", "set", "shop", "--cpu", "2").returncode == 0
-        assert "shop" in released_cli(RELEASE_0_6, node, "quota").stdout
+        assert released_cli(LAST_RELEASE, node, "quota", "set", "shop", "--cpu", "2").returncode == 0
+        assert "shop" in released_cli(LAST_RELEASE, node, "quota").stdout
 
         for arguments in (["ls"], ["quota", "rm", "shop", "--yes"]):
-            done = released_cli(RELEASE_0_5, node, *arguments)
+            done = released_cli(RELEASE_0_6, node, *arguments)
             assert done.returncode == 4
             assert "install the node's release" in done.stderr
         assert "shop" in node.cli("quota").good().out
 
-        versions = json.loads(released_cli(RELEASE_0_5, node, "version", "--json").stdout)
+        versions = json.loads(released_cli(RELEASE_0_6, node, "version", "--json").stdout)
         assert versions["node"] == node.get("/v1/node").json()["facts"]["version"]

@@ -1,4 +1,4 @@
-"""Measure rows on this checkout and on the last release, and compare the two.
+"""Measure rows on this checkout and on release 0.6.0, and compare the two.
 
 Both clusters run at once and take turns, because a machine's speed drifts from one minute to the next.
 """
@@ -15,13 +15,13 @@ from simulations.bench.report import Measurement, print_progress
 from simulations.bench.system.held_writes.projects import Projects
 from tests.support.hosts.cluster import running_cluster
 from tests.support.hosts.engines import current_docker
-from tests.support.hosts.releases import LAST_RELEASE, export_commit, working_tree
+from tests.support.hosts.releases import RELEASE_0_6, export_commit, working_tree
 
 CHECKOUT = "this checkout"
 
 
 class Goal(enum.Enum):
-    """What a goal limits: the result itself, its ratio to the last release's, or how much it adds to that."""
+    """What a goal limits: the result itself, its ratio to release 0.6.0's, or how much it adds to that."""
 
     RESULT = enum.auto()
     RATIO = enum.auto()
@@ -38,7 +38,7 @@ class Figure(NamedTuple):
     goal_of: Goal = Goal.RESULT
 
     def beside(self, baseline):
-        """Return the measurement. `baseline` is the last release's result, or None."""
+        """Return the measurement. `baseline` is release 0.6.0's result, or None."""
         goal = self.goal
         if self.goal_of is Goal.ADDED:
             goal = None if baseline is None else baseline + goal
@@ -48,7 +48,7 @@ class Figure(NamedTuple):
             unit=self.unit,
             result=self.result,
             limit=baseline,
-            limit_name=LAST_RELEASE,
+            limit_name=RELEASE_0_6,
             goal=goal,
             is_goal_of_ratio=self.goal_of is Goal.RATIO,
             is_goal_minimum=self.unit.endswith("/s"),
@@ -65,7 +65,7 @@ def projects_of(release, options):
 
 
 def measure_row(measure, clusters, seconds, turns):
-    """Yield the checkout's figures of one row beside the last release's, each as the median of its turns."""
+    """Yield the checkout's figures of one row beside release 0.6.0's, each as the median of its turns."""
     figures = {}
     results = {name: {} for name in clusters}
     for _ in range(turns):
@@ -76,13 +76,13 @@ def measure_row(measure, clusters, seconds, turns):
                 results[name].setdefault(figure.what, []).append(figure.result)
 
     for what, own in results[CHECKOUT].items():
-        released = results.get(LAST_RELEASE, {}).get(what)
+        released = results.get(RELEASE_0_6, {}).get(what)
         baseline = None if released is None else statistics.median(released)
         yield figures[what]._replace(result=statistics.median(own)).beside(baseline)
 
 
 def compare_releases(rows, turns, options):
-    """Yield the checkout's figures for the selected `rows`, with the last release's as their baseline."""
+    """Yield the checkout's figures for the selected `rows`, with release 0.6.0's as their baseline."""
     selected = {row: measure for row, measure in rows.items() if not options.row or row in options.row}
     if not selected:
         return
@@ -91,7 +91,7 @@ def compare_releases(rows, turns, options):
     with contextlib.ExitStack() as stack:
         clusters = {CHECKOUT: stack.enter_context(projects_of(working_tree(), options))}
         if not options.no_baseline:
-            clusters[LAST_RELEASE] = stack.enter_context(projects_of(export_commit(LAST_RELEASE), options))
+            clusters[RELEASE_0_6] = stack.enter_context(projects_of(export_commit(RELEASE_0_6), options))
 
         for row, measure in selected.items():
             began_at = time.monotonic()

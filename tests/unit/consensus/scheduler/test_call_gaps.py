@@ -103,15 +103,6 @@ def test_network_of_another_project_is_no_exception():
     assert exceptions(reporting(deployed(WEB), unheld_networks={"blog_default": "a fault"})) == ""
 
 
-def test_host_of_an_earlier_release_is_named_if_output_can_leave_there():
-    world = reporting(deployed(WEB, nodes="abcd"), version="0.6.0")
-    assert f"not all output is held on {members(world)}, where" in exceptions(world)
-
-    with_route = reporting(deployed(app(), nodes="abcd"), version="0.6.0")
-    assert "not all output is held on a, b, c, d, where" in exceptions(with_route)
-    assert exceptions(reporting(with_route, version="0.7.0")) == ""
-
-
 def test_guest_does_not_depend_on_holding_packets():
     world = reporting(deployed(WEB), hold_problem="a fault")
     calls = CallGaps(world.state, {node.id: node for node in world.nodes})

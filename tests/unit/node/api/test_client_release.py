@@ -23,7 +23,7 @@ def test_old_client_can_only_ask_for_the_version(agent):
 
 
 @pytest.mark.parametrize(
-    "agent", [None, "orca/0.6.0", "orca/0.10.0", "orca/1.0.0", "orca/dev", "curl/0.1.0", "git/2.39.2 orca/0.5.0"]
+    "agent", [None, "orca/0.7.0", "orca/0.10.0", "orca/1.0.0", "orca/dev", "curl/0.1.0", "git/2.39.2 orca/0.6.0"]
 )
 def test_supported_clients_and_other_programs_pass(agent):
     assert not is_rejected(agent)

@@ -45,12 +45,10 @@ def test_server_without_a_readable_file_starts_as_it_would_have(tmp_path, argume
     assert started_with(tmp_path, *arguments) == list(arguments)
 
 
-def test_setting_stays_with_a_service_but_is_not_given_beside_nodes_that_would_take_it_for_redis():
+def test_setting_stays_with_a_service_that_does_not_fail_over():
     cluster = Cluster()
     spec = make_spec(image="eclipse-mosquitto:2", mounts=DATA)
     assert not with_append_only_setting(cluster.state, spec, None).has_append_only_file
 
     cluster.put(make_spec(image="eclipse-mosquitto:2", mounts=DATA, has_append_only_file=True))
     assert with_append_only_setting(cluster.state, spec, None).has_append_only_file
-    cluster.state.schema = 7
-    assert not with_append_only_setting(cluster.state, spec, None).has_append_only_file

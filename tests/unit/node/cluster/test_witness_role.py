@@ -58,7 +58,7 @@ def test_failed_join_as_a_witness_does_not_decide_the_role_of_the_next_node(tmp_
 
 
 def test_witness_without_a_marker_keeps_its_recorded_role():
-    world = FailoverWorld.running(nodes="abcd", schema=7)
+    world = FailoverWorld.running(nodes="abcd")
     assert not world.set_witness("d")
     assert wanted_role(NodeConfig(), world.state, "n-d") is None
     assert wanted_role(FULL, world.state, "n-d") is False

@@ -303,14 +303,11 @@ async def test_copy_that_cannot_get_its_pool_fails_with_the_reason(autojump_cloc
     assert (restore.phase, "the snapshot is on a, which" in restore.failure) == (RestorePhase.FAILED, True)
 
 
-async def test_only_a_preview_is_deleted_with_its_data_and_only_once_every_node_can(autojump_clock):
+async def test_only_a_preview_is_deleted_with_its_data(autojump_clock):
     world = await with_copy()
-    removal = RemoveServices(request_id="early", at_ms=world.at_ms, actor="ann", project="pr", deletes_preview=True)
-    world.state.schema = 7
-    assert world.apply(removal).error == "not_available"
+    removal = RemoveServices(request_id="source", at_ms=world.at_ms, actor="ann", project="shop", deletes_preview=True)
+    assert world.apply(removal).error == "conflict"
 
-    world.state.schema = SCHEMA
-    assert world.apply(replace(removal, request_id="source", project="shop")).error == "conflict"
     world.order(RemoveServices, project="pr", deletes_preview=True)
     world.run()
     world.stop_replicas()

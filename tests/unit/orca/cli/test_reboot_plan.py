@@ -20,7 +20,7 @@ from orca.model.nodes.loss import NodeLoss
 from orca.model.postgres import PostgresView
 from orca.model.services.views import NodeView
 
-MEMBER = NodeState(is_running=True, cluster="c-1", version="0.6.0", unit="orca.service")
+MEMBER = NodeState(is_running=True, cluster="c-1", version="0.7.0", unit="orca.service")
 
 
 def node(name, availability="active", **facts):
@@ -50,7 +50,7 @@ def loss(*impacts, keeps_quorum=True):
     [
         ({"is_running": False}, NotAvailableError),
         ({"cluster": "c-2"}, ConflictError),
-        ({"version": "0.5.0"}, ConflictError),
+        ({"version": "0.6.0"}, ConflictError),
         ({"unit": ""}, ConflictError),
     ],
 )

@@ -45,7 +45,6 @@ class Cluster:
     stored: ProjectVariables = field(default_factory=ProjectVariables)
     secrets: dict = field(default_factory=dict)
     given: object = None
-    can_store_files: bool = True
 
     @property
     def about_sources(self):
@@ -54,8 +53,6 @@ class Cluster:
     async def variables(self, _project):
         return VariablesReply(
             variables=self.stored,
-            can_store=True,
-            can_store_files=self.can_store_files,
             bytes_max=STORED_BYTES_MAX,
             secrets=tuple(self.secrets),
             secret_digests={name: hashlib.sha256(value).hexdigest() for name, value in self.secrets.items()},
@@ -384,12 +381,3 @@ def test_checkout_is_recognized_by_the_values_that_an_earlier_release_has_stored
     assert not cluster.deploy(mine)
     mine.write({".env": DEVELOPMENT})
     assert not cluster.deploy(mine)
-
-
-def test_edit_is_only_a_warning_on_a_node_that_knows_no_checkouts(cluster, mine):
-    cluster.can_store_files = False
-    for text in (PRODUCTION, DEVELOPMENT):
-        mine.write({".env": text})
-        assert not cluster.deploy(mine)
-    assert "replaces the stored .env" in cluster.said
-    assert cluster.stored.names() == {"SECRET_KEY": [".env"]}

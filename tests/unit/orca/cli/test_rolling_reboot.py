@@ -51,7 +51,7 @@ class Host:
 
     def __init__(self, cluster, name):
         self.cluster, self.label = cluster, name
-        self.state = daemon.NodeState(is_running=True, node=name, name=name, version="0.6.0", unit="orca.service")
+        self.state = daemon.NodeState(is_running=True, node=name, name=name, version="0.7.0", unit="orca.service")
         self.survey = Survey(python="python3", boot="first")
         self.shutdown_s, self.boot_s, self.catch_up_s = SHUTDOWN_S, BOOT_S, CATCH_UP_S
         self.asked_at_s = None

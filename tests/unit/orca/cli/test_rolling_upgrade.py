@@ -11,7 +11,7 @@ from orca.errors import ConflictError, NotAvailableError
 from orca.version import VERSION
 
 RELEASE = SimpleNamespace(name=f"{VERSION}-abc")
-STOPPED = daemon.NodeState(has_data=True, has_unit=True, version="0.5.0")
+STOPPED = daemon.NodeState(has_data=True, has_unit=True, version="0.6.0")
 RUNNING = replace(STOPPED, is_running=True, cluster="c-1", unit="orca.service")
 UPGRADED = replace(RUNNING, version=VERSION, release=RELEASE.name)
 QUORUM = {
@@ -62,12 +62,12 @@ def upgrade(hosts):
 @pytest.mark.parametrize(
     ("first", "second", "error", "hint"),
     [
-        (replace(RUNNING, version="0.6.0"), RUNNING, ConflictError, "systemctl stop orca"),
+        (replace(RUNNING, version="0.7.0"), RUNNING, ConflictError, "systemctl stop orca"),
         (STOPPED, RUNNING, ConflictError, "systemctl stop orca"),
         (replace(STOPPED, version="", is_stranded=True), RUNNING, ConflictError, "systemctl stop orca"),
-        (replace(STOPPED, version="0.6.0"), RUNNING, ConflictError, "systemctl stop orca"),
+        (replace(STOPPED, version="0.7.0"), RUNNING, ConflictError, "systemctl stop orca"),
         (STOPPED, replace(STOPPED, version="9.0.0"), ConflictError, "install Orca 9.0.0"),
-        (replace(STOPPED, version="0.6.0"), replace(STOPPED, version="0.6.0"), NotAvailableError, "bring every node"),
+        (replace(STOPPED, version="0.7.0"), replace(STOPPED, version="0.7.0"), NotAvailableError, "bring every node"),
     ],
     ids=["old", "half stopped", "stranded", "half upgraded", "downgrade", "can upgrade on trial"],
 )
@@ -81,7 +81,7 @@ def test_refused_upgrade_changes_no_host(first, second, error, hint):
 
 @pytest.mark.parametrize(
     ("first", "started"),
-    [(STOPPED, ["a", "b"]), (replace(STOPPED, version="0.6.0"), ["a", "b"]), (UPGRADED, ["b"])],
+    [(STOPPED, ["a", "b"]), (replace(STOPPED, version="0.7.0"), ["a", "b"]), (UPGRADED, ["b"])],
     ids=["all old", "half upgraded", "interrupted"],
 )
 def test_stopped_cluster_starts_with_this_release(first, started):

@@ -32,7 +32,7 @@ from orca.model.nodes.quorum import QuorumReply
 SURVEYS = {name: Survey(hostname=name) for name in "abc"}
 FRESH = NodeState()
 JOINING = NodeState(has_data=True, cluster="c-1")
-MEMBER = replace(JOINING, is_running=True, version="0.6.0", unit="orca.service", node="a")
+MEMBER = replace(JOINING, is_running=True, version="0.7.0", unit="orca.service", node="a")
 FOUNDING = NodeState(has_data=True, founded_for=(SURVEYS["a"].identity, SURVEYS["b"].identity))
 FOUNDER = replace(MEMBER, founded_for=FOUNDING.founded_for)
 
@@ -192,9 +192,9 @@ def test_settings_of_one_host_reach_no_other(tmp_path):
     ],
 )
 def test_upgrade_refuses_downgrades_and_unfit_hosts(change, error):
-    check_hosts({"a": MEMBER}, "0.6.0")
+    check_hosts({"a": MEMBER}, "0.7.0")
     with pytest.raises(error):
-        check_hosts({"a": MEMBER, "b": replace(MEMBER, **change)}, "0.6.0")
+        check_hosts({"a": MEMBER, "b": replace(MEMBER, **change)}, "0.7.0")
 
 
 def test_upgrade_needs_every_member():
@@ -223,12 +223,12 @@ def test_upgrade_orders_a_hand_written_unit_after_docker_and_keeps_its_settings(
 
 def test_stranded_node_is_not_started_with_a_release_that_its_cluster_cannot_move_to():
     stranded = replace(JOINING, has_unit=True, is_stranded=True)
-    check_revival({"a": stranded, "b": stranded}, "0.6.0")
-    check_revival({"a": stranded, "b": MEMBER}, "0.6.0")
+    check_revival({"a": stranded, "b": stranded}, "0.7.0")
+    check_revival({"a": stranded, "b": MEMBER}, "0.7.0")
     with pytest.raises(ConflictError, match="cannot downgrade"):
-        check_revival({"a": stranded, "b": replace(MEMBER, version="0.7.0")}, "0.6.0")
+        check_revival({"a": stranded, "b": replace(MEMBER, version="0.8.0")}, "0.7.0")
     with pytest.raises(ConflictError, match="different clusters"):
-        check_revival({"a": replace(stranded, cluster="c-2"), "b": MEMBER}, "0.6.0")
+        check_revival({"a": replace(stranded, cluster="c-2"), "b": MEMBER}, "0.7.0")
 
 
 @pytest.mark.parametrize(

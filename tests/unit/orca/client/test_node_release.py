@@ -37,15 +37,15 @@ class Node:
     ],
 )
 async def test_only_an_old_node_replaces_the_error(outcome, error):
-    with pytest.raises(ConflictError, match=r"n1 runs Orca 0\.5\.0"):
-        await Node("0.5.0", outcome).reads.quorum()
-    for version in ("0.6.0", "0.10.0", UnauthorizedError("no token")):
+    with pytest.raises(ConflictError, match=r"n1 runs Orca 0\.6\.0"):
+        await Node("0.6.0", outcome).reads.quorum()
+    for version in ("0.7.0", "0.10.0", UnauthorizedError("no token")):
         with pytest.raises(error):
             await Node(version, outcome).reads.quorum()
 
 
 async def test_missing_service_costs_no_second_call():
-    node = Node("0.6.0", NotFoundError("there is no service shop/web"))
+    node = Node("0.7.0", NotFoundError("there is no service shop/web"))
     with pytest.raises(NotFoundError):
         await node.reads.service("shop/web")
     assert len(node.targets) == 1
@@ -54,8 +54,8 @@ async def test_missing_service_costs_no_second_call():
 async def test_status_shows_an_old_node_without_a_second_call():
     reply = status()
     (view,) = reply.nodes
-    old = msgspec.structs.replace(view, facts=msgspec.structs.replace(view.facts, version="0.5.0"))
-    node = Node("0.5.0", msgspec.structs.replace(reply, nodes=(old,)))
-    with pytest.raises(ConflictError, match=r"runs Orca 0\.5\.0"):
+    old = msgspec.structs.replace(view, facts=msgspec.structs.replace(view.facts, version="0.6.0"))
+    node = Node("0.6.0", msgspec.structs.replace(reply, nodes=(old,)))
+    with pytest.raises(ConflictError, match=r"runs Orca 0\.6\.0"):
         await node.reads.status()
     assert node.targets == ["/v1/status"]

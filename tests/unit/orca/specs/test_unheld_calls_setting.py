@@ -3,9 +3,6 @@
 import pytest
 from msgspec.structs import replace
 
-from consensus.state.commands import PutServices, SpecEntry
-from consensus.state.commands.updates import BeginUpdate
-from consensus.state.schema import schema_of
 from orca.errors import InvalidSpecError
 from orca.model.spec.ingress import IngressSpec
 from orca.model.spec.job_derivation import job_of
@@ -82,14 +79,6 @@ def test_change_keeps_the_containers():
 
 def test_job_has_the_setting_of_its_service():
     assert job_of(from_toml('["db"]'), "worker-run", {}).ingress == IngressSpec(unheld_calls=("db",))
-
-
-@pytest.mark.parametrize(("value", "schema"), [("false", 7), ("true", 8)])
-def test_deploy_and_update_wait_until_every_node_knows_the_setting(value, schema):
-    stamp = {"request_id": "r", "at_ms": 1, "actor": "ann"}
-    release = PutServices(**stamp, entries=(SpecEntry(spec=from_toml(value), template="t"),))
-    update = BeginUpdate(**stamp, project="shop", release=release, preview="p", check=(), downtime_s=1, has_data=True)
-    assert (schema_of(release), schema_of(update)) == (schema, schema)
 
 
 @pytest.mark.parametrize("go_back", [roll_back, restore])

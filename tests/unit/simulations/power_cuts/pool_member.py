@@ -69,7 +69,7 @@ class WaitingSender(Sender):
         self._store = store
         self._progress = progress
         self._round_may_be_due = self._offer_may_be_due = Wakeup()
-        self._rounds = Rounds(store, shipping, clock=None, may_patch=None)
+        self._rounds = Rounds(store, shipping, clock=None)
 
 
 class ModelledRestore(snapshot_restore.SnapshotRestore):
