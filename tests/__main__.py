@@ -64,6 +64,8 @@ SLOWEST = 8
 FAILURES_SHOWN = 5
 NOTHING_SELECTED = 5
 """An exit code of pytest."""
+CI_SECONDS = results.DIRECTORY / lengths.MEDIUM / "seconds"
+"""How long the last run with `--ci` took. It exists only if that run had every stage and was not interrupted."""
 
 
 @dataclass(frozen=True)
@@ -113,6 +115,7 @@ SYSTEM = Tier("system", "tests/system", 2)
 # In these scenarios, the product itself would react to a second cluster on the same cores.
 ALONE = Tier("alone", "tests/system", 0, "alone")
 TIERS = (UNIT, PROCESS, SYSTEM, ALONE)
+CI_TIERS = (UNIT, PROCESS, SYSTEM)
 GUESTS = Tier("guests", "tests/system/guests", 0, "guests")
 APPS = Tier("apps", "tests/system/apps", 0, "apps")
 ON_REQUEST = (GUESTS, APPS)
@@ -164,7 +167,7 @@ def select(options):
         # Test hosts need root. The few short process tests are not worth starting workers for.
         tiers = [UNIT, replace(PROCESS, workers=0)]
     elif run_length(options) == lengths.MEDIUM:
-        tiers = [tier for tier in tiers if tier is not ALONE]  # CI has no time for such scenarios
+        tiers = [tier for tier in tiers if tier in CI_TIERS]
 
     if requested := [tier for tier in ON_REQUEST if tier.name in only]:
         tiers += requested
@@ -326,6 +329,9 @@ def run_all(options):
         results.open_results(directory, results.fingerprint(ROOT))
 
     outcomes = run_stages(checks, tiers, options)
+    if directory == CI_SECONDS.parent and (*checks, *tiers) == (*CHECKS, *CI_TIERS):
+        CI_SECONDS.write_text(str(time.monotonic() - began))
+
     tier_counts = sum((outcome.counts for outcome in outcomes[len(checks) :]), Counts())
     if (tiers or not checks) and not (tier_counts.passed or tier_counts.has_failures):
         outcomes.append(Outcome("tests", Counts(errors=1), 0, "no test ran"))
@@ -342,16 +348,25 @@ def run_all(options):
     return int(total.has_failures)
 
 
+def results_of(length):
+    """Return the result of each test file in the last run of `length`."""
+    files = [results.DIRECTORY / length / f"{tier.name}.jsonl" for tier in TIERS]
+    return [result for file in files for result in results.read_results(file)]
+
+
 def save_durations():
-    """Record the durations of the last runs with `--ci` and `--all`, and print how long each of their stages takes."""
+    """Record the durations of the last runs with `--ci` and `--all`, and print how long CI takes by them."""
     for length in (lengths.MEDIUM, lengths.LONG):
-        for tier in TIERS:
-            found = results.read_results(results.DIRECTORY / length / f"{tier.name}.jsonl")
-            seconds = {result.unit: result.seconds for result in found if result.has_passed}
-            schedule.save_durations(length, seconds)
-            minutes = sum(seconds.values()) / 60
-            workers = max(1, tier.workers)
-            print(f"{length} {tier.name}: {len(seconds)} files, {minutes:.1f} min, {minutes / workers:.1f} per worker")
+        if length == lengths.MEDIUM and CI_SECONDS.exists():
+            schedule.save_ci_durations(results_of(length), float(CI_SECONDS.read_text()), CI_TIERS)
+        else:
+            passed = [result for result in results_of(length) if result.has_passed]
+            schedule.save_durations(length, {result.unit: result.seconds for result in passed})
+
+    durations = schedule.recorded_durations()
+    for tier in CI_TIERS:
+        print(f"{tier.name}: {schedule.elapsed_s(durations['medium'], [tier]) / 60:.1f} min in slow files")
+    print(f"CI takes {schedule.expected_ci_s(CI_TIERS) / 60:.1f} of its {schedule.CI_BUDGET_S // 60} minutes")
 
 
 def parse_arguments(arguments):

@@ -49,6 +49,7 @@ def read_state(plain: bytes) -> object:
     return decode_snapshot(framed(zlib.compress(plain, 1)))
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("kind", READERS)
 def test_any_bytes_are_understood_or_rejected(kind: str) -> None:
     faulthandler.dump_traceback_later(300.0 + CASES / 500, exit=True)  # in place of the limit that every test has

@@ -1,7 +1,7 @@
 """WebDAV, socket.io, Redis, RabbitMQ and git, with default settings and only `ports`, through a power cut.
 
-The first steps compare a held port with one that Docker publishes. The announcer goes through the same power cut, so
-that CI covers every way out of a project.
+The first steps compare a held port with one that Docker publishes. CI runs those that check the hold, and then takes
+the announcer through a power cut, which covers every way out of a project.
 """
 
 import contextlib
@@ -18,7 +18,6 @@ from tests.support.apps.failover import (
     cut_off_from_daemons,
     cut_power_after_last_writes,
     failover_view,
-    make_owner,
     set_failover,
     wait_for_protection,
 )
@@ -36,7 +35,6 @@ from tests.support.waiting import pause
 
 pytestmark = [
     pytest.mark.steps,
-    pytest.mark.medium,
     pytest.mark.filterwarnings("ignore::ResourceWarning"),  # the client libraries do not close a broken connection
 ]
 COMPOSE_FILE = "office/compose.yaml"
@@ -46,7 +44,6 @@ COMPOSE_FILE = "office/compose.yaml"
 def cluster():
     with running_cluster([current_docker()] * 3, has_registry=True, has_disks=True) as running:
         push_python_servers(running.registry)
-        push_debian_servers(running.registry)
         yield running
 
 
@@ -70,6 +67,7 @@ def neighbour(cluster):
 @pytest.fixture(scope="module")
 def office(cluster, git, neighbour):
     """It is checked out on a server, because a service mounts the checkout itself and may write to it."""
+    push_debian_servers(cluster.registry)
     host = cluster.hosts[0]
     shutil.copytree(ROOT / "tests/support/apps/office", host.path("office"), ignore=shutil.ignore_patterns("__*"))
     host.path("office/.env").write_text(f"PUBLIC_KEY={git.public_key}\n")
@@ -135,6 +133,7 @@ def hosts_open_to_stranger(cluster):
     return list(filter(is_open, cluster.hosts))
 
 
+@pytest.mark.medium
 def test_held_port_is_open_before_its_app_is_healthy(cluster, twins):
     for host in cluster.hosts:
         wait_for(lambda host=host: all(twins.greets(host.address, port) for port in HELD_PORTS), "the ports are open")
@@ -163,6 +162,7 @@ def test_clients_cannot_tell_a_held_port_on_any_node_from_the_one_that_docker_pu
     assert twins.greets("fd76::1", HELD_PORTS[0]) == twins.greets("fd76::1", PLAIN_PORT)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("write", [UNSYNCED, MAPPED], ids=["unsynced", "mapped"])
 def test_gate_confirms_a_read_by_itself_but_never_a_write(cluster, twins, write):
     """A reply that arrives while the owner's daemon is stopped was released by the gate's own check."""
@@ -188,7 +188,6 @@ def test_gate_confirms_a_read_by_itself_but_never_a_write(cluster, twins, write)
             assert not is_answered_without_daemon(write)
 
 
-@pytest.mark.long
 def test_open_connection_survives_the_loss_of_the_routing_rules(cluster, twins):
     """A restart of systemd-networkd deletes the rules that do not have the protocol `kernel`."""
     owner = twins.owner()
@@ -201,6 +200,7 @@ def test_open_connection_survives_the_loss_of_the_routing_rules(cluster, twins):
         assert receive(link, len(GREETING)) == GREETING
 
 
+@pytest.mark.medium
 def test_connections_survive_their_daemons_and_output_waits_meanwhile(cluster, twins):
     owner = twins.owner()
     links = [begin(twins.connector(host.address, port), "echo") for host in cluster.hosts for port in HELD_PORTS]
@@ -224,6 +224,28 @@ def test_connections_survive_their_daemons_and_output_waits_meanwhile(cluster, t
     for link in (*links, *new_links):
         link.close()
     cluster.orca("down", twins.name, "--volumes", "--yes")
+
+
+@pytest.mark.medium
+def test_owner_that_is_cut_off_announces_nothing_and_its_power_cut_loses_no_announced_write(cluster, announcer):
+    owner = wait_for_protection(announcer)
+    with announcer.observer:
+        announcer.wait_for_numbers()
+        with cut_off_from_daemons(cluster, owner):
+            cut_at = now()
+            pause(1.5)  # the announcer's relays on the other nodes still reach it
+            cut_power_after_last_writes(cluster, owner, [])
+        assert announcer.seen_since(cut_at) == {}
+
+    wait_for(lambda: failover_view(announcer)["owner_name"] != owner.name, "a standby takes over")
+    assert announcer.lost() == {}
+
+
+def test_former_owner_of_the_announcer_returns_as_a_standby(cluster, announcer):
+    (former_owner,) = (host for host in cluster.hosts if host not in cluster.live)
+    cluster.power_on(former_owner)
+    assert wait_for_protection(announcer) is not former_owner
+    announcer.remove()
 
 
 def test_file_deploys_unchanged_although_it_publishes_port_80(cluster, office, writers):
@@ -284,7 +306,6 @@ def test_node_that_loses_the_rule_closes_the_port_until_the_restriction_ends(clu
     assert failover_view(office)["protection"] == {"level": "protected", "gaps": []}
 
 
-@pytest.mark.long
 def test_rollback_to_before_the_line_keeps_the_protection(cluster, office, writers):
     """The power cuts below then happen to the revisions that these rollbacks have made."""
     for service in ("office/redis", "office/shop"):
@@ -305,36 +326,27 @@ def test_servers_see_the_address_of_the_client_also_after_a_firewall_reload(clus
 
 
 @pytest.mark.parametrize("number", first_only(range(3)))
-def test_power_cut_loses_no_acknowledged_write(cluster, office, writers, neighbour, announcer, number):
+def test_power_cut_loses_no_acknowledged_write(cluster, office, writers, neighbour, number):
     """The first host is the owner."""
     host = cluster.hosts[number]
-    make_owner(announcer, host)
     with contextlib.ExitStack() as traffic:
-        traffic.enter_context(announcer.observer)
-        announcer.wait_for_numbers()
         for writer in writers:
             traffic.enter_context(writer.writing(cluster.hosts))
         write_through(cluster.hosts, writers)
         is_owner = failover_view(office)["owner_name"] == host.name
         idle = [idle_connection(cluster, other) for other in cluster.others(host) if is_owner]
-        with cut_off_from_daemons(cluster, host):
-            cut_at = now()
-            pause(1.5)  # the announcer's relays on the other nodes still reach it
-            cut_power_after_last_writes(cluster, host, [])
-        assert announcer.seen_since(cut_at) == {}
+        cut_power_after_last_writes(cluster, host, [])
     write_through(cluster.live, writers)
     # A client that only listens would never find out that its server is gone.
     assert [rest_of(link) for link in idle] == [(b"", "reset")] * len(idle)
 
     assert_nothing_lost(writers)
-    assert announcer.lost() == {}
     assert failover_view(office)["owner_name"] != host.name
     neighbour.check()
     cluster.power_on(host)
     wait_for_protection(office)
 
 
-@pytest.mark.long
 def test_first_owner_still_has_the_files_to_deploy_from(cluster, office, writers):
     if wait_for_protection(office) is office.host:
         cluster.orca("switchover", "office/", "--to", cluster.hosts[1].name)
@@ -345,7 +357,6 @@ def test_first_owner_still_has_the_files_to_deploy_from(cluster, office, writers
     assert_nothing_lost(writers)
 
 
-@pytest.mark.long
 def test_servers_find_their_data_after_down_and_deploy(cluster, office, writers):
     """RabbitMQ's files are under the hostname of its very first container."""
     cluster.orca("down", "office", "--yes")
@@ -354,7 +365,6 @@ def test_servers_find_their_data_after_down_and_deploy(cluster, office, writers)
     assert_nothing_lost(writers)
 
 
-@pytest.mark.long
 def test_without_holding_every_writer_loses_an_acknowledged_write(cluster, office, writers):
     """This shows that each check above can fail."""
     path = office.host.path(COMPOSE_FILE)

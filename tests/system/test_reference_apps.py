@@ -31,7 +31,7 @@ from tests.support.hosts.host import WAIT_S
 from tests.support.http_client import request
 from tests.support.lengths import first_only
 
-pytestmark = [pytest.mark.steps, pytest.mark.medium]
+pytestmark = pytest.mark.steps
 ORIGINALS = {"blog": {"ibdata1", "wp-config.php"}, "comments": {"comments.db"}, "docs": {"PG_VERSION", "appendonlydir"}}
 """Some files at the top of each project's volumes."""
 
@@ -81,7 +81,6 @@ def test_deploying_unchanged_files_replaces_nothing(cluster, sites):
     assert cluster.container_starts() == before
 
 
-@pytest.mark.long
 def test_update_loses_no_write_and_fails_no_stateless_request(cluster, sites, docs):
     def update(site):
         site.prepare(2)
@@ -92,7 +91,6 @@ def test_update_loses_no_write_and_fails_no_stateless_request(cluster, sites, do
         for_each(sites, update)
 
 
-@pytest.mark.long
 def test_failed_migration_replaces_no_container(cluster, docs):
     before = django_containers(docs)
     docs.prepare(3, is_broken=True)
@@ -103,7 +101,6 @@ def test_failed_migration_replaces_no_container(cluster, docs):
     assert django_containers(docs) == before
 
 
-@pytest.mark.long
 def test_release_that_does_not_start_is_rolled_back_whole(cluster, sites, docs):
     def fail(site):
         site.prepare(3, is_broken=site is not docs)
@@ -120,7 +117,6 @@ def test_release_that_does_not_start_is_rolled_back_whole(cluster, sites, docs):
         for_each(sites, fail)
 
 
-@pytest.mark.long
 def test_rollback_of_a_project_undoes_a_release_that_succeeded(cluster, docs):
     docs.edit("config/wsgi.py", "app =", "application =")
     with docs.api_clients, docs.api_clients.without_errors():
@@ -132,7 +128,6 @@ def test_rollback_of_a_project_undoes_a_release_that_succeeded(cluster, docs):
     docs.host.path("docs/files/migrations/0003_column.py").unlink()
 
 
-@pytest.mark.long
 def test_second_replica_has_every_upload(cluster, docs):
     docs.shell("orca scale docs/web=2").good()
     uploads, replicas = set(docs.visitors.acknowledged), docs.replicas("web")
@@ -141,7 +136,6 @@ def test_second_replica_has_every_upload(cluster, docs):
         assert uploads <= set(replica.host.docker("exec", replica.container["Id"], "ls", "media").split())
 
 
-@pytest.mark.long
 def test_backup_under_writes_passes_the_check_of_every_database(cluster, sites):
     host = cluster.hosts[0]
     cluster.create_recovery_key()
@@ -159,7 +153,6 @@ def test_backup_under_writes_passes_the_check_of_every_database(cluster, sites):
     host.orca("backup", "repository", "off").good()
 
 
-@pytest.mark.long
 def test_dump_through_run_brings_back_deleted_data(cluster, sites, traffic):
     def dump_and_reload(site):
         site.shell(f"{site.DUMP} >../{site.name}.dump; {site.ERASE}").good()
@@ -171,7 +164,6 @@ def test_dump_through_run_brings_back_deleted_data(cluster, sites, traffic):
     for_each(sites, dump_and_reload)
 
 
-@pytest.mark.long
 def test_createsuperuser_asks_at_a_terminal(cluster, docs):
     command = docs.host.inside("timeout", "--foreground", str(WAIT_S), "orca", "run", "docs/web", "--")
     replies = {b"Username": b"admin", b"Email": b"", b"Password:": b"not shown 42", b"(again):": b"not shown 42"}
@@ -208,7 +200,6 @@ def test_no_password_is_shown_or_stored(cluster, sites, docs):
         assert host.run("grep", "-rlF", "--devices=skip", PASSWORD_MARK, str(host.data)).out == ""
 
 
-@pytest.mark.long
 def test_apps_return_with_their_data_after_every_host_loses_power(cluster, sites):
     def recover(site):
         wait_for(lambda: site.write(cluster.hosts[0], "back")[1], f"{site.name} takes writes")
@@ -275,7 +266,6 @@ def test_failover_after_a_power_cut_loses_no_acknowledged_write(cluster, sites, 
     neighbour.check()
 
 
-@pytest.mark.long
 def test_failover_without_holding_loses_an_acknowledged_write(cluster, sites):
     """This shows that the previous test can fail."""
     _, _, comments = sites
@@ -295,7 +285,6 @@ def test_failover_without_holding_loses_an_acknowledged_write(cluster, sites):
     comments.shell("orca deploy").good()
 
 
-@pytest.mark.long
 def test_failover_projects_switch_over_in_a_drain(cluster, sites, docs):
     ownerships(sites)
     host = wait_for_protection(docs)
@@ -307,7 +296,6 @@ def test_failover_projects_switch_over_in_a_drain(cluster, sites, docs):
         cluster.orca("undrain", host.name)
 
 
-@pytest.mark.long
 def test_failover_after_a_release_and_a_shutdown_runs_that_release(cluster, sites, docs):
     """The release brings a migration, a built image and a pulled one to hosts that did not deploy it."""
 
@@ -329,7 +317,6 @@ def test_failover_after_a_release_and_a_shutdown_runs_that_release(cluster, site
     assert for_each(sites, lambda site: site.releases()) == [{4}] * len(sites)
 
 
-@pytest.mark.long
 def test_failover_projects_stay_when_the_owners_daemon_restarts(cluster, sites, docs):
     before, containers = ownerships(sites), cluster.container_starts()
     with visited(sites):
@@ -337,7 +324,6 @@ def test_failover_projects_stay_when_the_owners_daemon_restarts(cluster, sites, 
     assert (ownerships(sites), cluster.container_starts()) == (before, containers)
 
 
-@pytest.mark.long
 def test_backup_of_a_pool_has_all_its_volumes_from_one_instant(cluster, sites):
     _, blog, _ = sites
     host = cluster.hosts[0]
@@ -357,30 +343,25 @@ def test_restore_brings_back_a_column_that_a_migration_destroyed_and_is_undone(c
     docs.check_integrity()
 
 
-@pytest.mark.long
 def test_preview_migrates_a_copy_of_production_and_expires(cluster, sites, docs):
     with docs.visitors:
         rehearse_in_preview(docs)
 
 
-@pytest.mark.long
 def test_restore_brings_back_posts_and_uploads_through_a_power_cut_and_is_undone(cluster, sites):
     _, blog, _ = sites
     lose_posts_and_restore_through_a_power_cut(blog)
     blog.check_integrity()
 
 
-@pytest.mark.long
 def test_preview_from_the_dashboard_changes_only_its_own_data(cluster, sites, docs):
     preview_without_files(docs)
 
 
-@pytest.mark.long
 def test_restore_brings_back_a_renamed_service_and_a_project_that_was_taken_down(cluster):
     rename_take_down_and_restore(cluster)
 
 
-@pytest.mark.long
 def test_failover_pool_that_is_full_raises_an_alert_and_loses_nothing(cluster, sites, docs):
     host = wait_for_protection(docs)
     with visited(sites):
@@ -389,7 +370,6 @@ def test_failover_pool_that_is_full_raises_an_alert_and_loses_nothing(cluster, s
         ownerships(sites)
 
 
-@pytest.mark.long
 def test_failover_standby_that_is_damaged_raises_an_alert_and_is_repaired(cluster, sites):
     _, _, comments = sites
     set_failover(comments, "x-orca: { failover: { verify_every: 5s } }")
@@ -408,7 +388,6 @@ def test_failover_standby_that_is_damaged_raises_an_alert_and_is_repaired(cluste
     assert comments.execute("isso", "cat /db/block") == block
 
 
-@pytest.mark.long
 def test_failover_volume_that_docker_has_emptied_blocks_its_service_until_it_is_restored(cluster, sites):
     _, blog, _ = sites
     owner = wait_for_protection(blog)
@@ -429,7 +408,6 @@ def test_failover_volume_that_docker_has_emptied_blocks_its_service_until_it_is_
     blog.check_stored()
 
 
-@pytest.mark.long
 def test_failover_turned_off_keeps_the_data(cluster, sites):
     def turn_off(site):
         set_failover(site, "")

@@ -40,7 +40,6 @@ from tests.unit.docs.pages import DOCS, blocks, section
 
 pytestmark = [
     pytest.mark.steps,
-    pytest.mark.medium,
     pytest.mark.pebble,
     pytest.mark.browser,
     pytest.mark.oidc,
@@ -240,7 +239,6 @@ def install_by_hand(host, commit):
     shutil.copytree(export_commit(commit), host.path("/opt/orca"), dirs_exist_ok=True)
 
 
-@pytest.mark.long
 def test_init_names_blocked_ports_and_starts_nothing(cluster, laptop):
     n1, n2, _ = cluster.hosts
     assert "--yes" in failure(laptop, "init", "root@n1")
@@ -367,7 +365,6 @@ def test_restore_brings_deleted_comments_back(laptop):
     assert "Last!" in restored
 
 
-@pytest.mark.long
 def test_backup_is_verified_and_the_app_is_removed(cluster, laptop, bucket):
     (commands,) = tutorial("Back up off-site")
     repository = f"{bucket}-tutorial --verify-every 0"  # a scheduled verification would repeat the tutorial's
@@ -381,7 +378,6 @@ def test_backup_is_verified_and_the_app_is_removed(cluster, laptop, bucket):
     wait_for(lambda: not cluster.replicas(), "the containers are gone")
 
 
-@pytest.mark.long
 def test_guestbook_has_https_a_secret_and_a_migration(cluster, laptop):
     laptop.run("cp", "-r", f"{INSTALLATION}/orca/examples/guestbook", HOME).good()
     settings = f"DOMAIN={DOMAIN}\nREPLICATE=true\nPOSTGRES_PASSWORD={os.urandom(16).hex()}\n"
@@ -397,7 +393,6 @@ def test_guestbook_has_https_a_secret_and_a_migration(cluster, laptop):
     assert f"POSTGRES_PASSWORD={password}\n" in laptop.path(f"{HOME}/guestbook/.env").read_text()
 
 
-@pytest.mark.long
 def test_backup_is_verified_and_restores_the_database(cluster, laptop):
     n1 = cluster.hosts[0]
 
@@ -413,7 +408,6 @@ def test_backup_is_verified_and_restores_the_database(cluster, laptop):
     wait_for(lambda: '"guests":["ada"]' in https(cluster, laptop, n1, "/").text, "the site has the earlier rows")
 
 
-@pytest.mark.long
 def test_ci_deploys_without_a_context(cluster, laptop):
     laptop.edit(f"{HOME}/guestbook/nginx.conf", 'X-Site "guestbook"', 'X-Site "from-ci"')
     (deploy,) = blocks(section((DOCS / "production.md").read_text(), "Deploy from CI"), "sh")
@@ -458,7 +452,6 @@ def test_real_model_explains_an_alert_on_a_server(cluster, laptop):
     laptop.orca("rm", "crash", "--yes").good()
 
 
-@pytest.mark.long
 @pytest.mark.usefixtures("second_build")
 def test_release_that_crashes_is_put_back_without_a_failed_request(cluster, laptop):
     before = list(map(running_python, cluster.hosts))
@@ -476,7 +469,6 @@ def test_release_that_crashes_is_put_back_without_a_failed_request(cluster, lapt
 
 
 @pytest.mark.usefixtures("second_build")
-@pytest.mark.long
 def test_interrupted_upgrade_is_finished_without_a_failed_request(cluster, laptop):
     for service in (WEB, APP, CACHE, DB):
         cluster.ready_replicas(service)
@@ -504,7 +496,6 @@ def test_interrupted_upgrade_is_finished_without_a_failed_request(cluster, lapto
     assert laptop.json("upgrade")["upgraded"] == []
 
 
-@pytest.mark.long
 def test_rebooted_host_hands_over_and_returns_as_a_standby(cluster, laptop):
     n1 = cluster.hosts[0]
     laptop.orca("switchover", DB, "--to", "n1").good()
@@ -529,7 +520,6 @@ def test_rebooted_host_hands_over_and_returns_as_a_standby(cluster, laptop):
     assert f"node:{n1.ask('/v1/node')['facts']['id']}" in {record["actor"] for record in switchovers}
 
 
-@pytest.mark.long
 def test_commands_and_site_work_with_the_first_host_off(cluster, laptop):
     n1, n2, n3 = cluster.hosts
     laptop.orca("switchover", DB, "--to", "n1").good()  # the worst case
@@ -542,7 +532,6 @@ def test_commands_and_site_work_with_the_first_host_off(cluster, laptop):
     assert "cannot connect to root@n1" in failure(laptop, "upgrade", "--yes")
 
 
-@pytest.mark.long
 def test_teardown_removes_the_project(cluster, laptop):
     done = in_terminal(laptop, "orca down guestbook --volumes")
 
@@ -552,7 +541,6 @@ def test_teardown_removes_the_project(cluster, laptop):
     wait_for(lambda: not any("db-data" in one.docker("volume", "ls") for one in cluster.live), "the volume is gone")
 
 
-@pytest.mark.long
 def test_interrupted_init_continues_in_another_order(cluster, laptop):
     _, n2, n3 = cluster.hosts
     n2.run("sh", "-ec", "systemctl stop orca; umount /var/lib/orca/pool/mnt; rm -r /var/lib/orca").good()
@@ -570,7 +558,6 @@ def test_interrupted_init_continues_in_another_order(cluster, laptop):
     assert [one["name"] for one in laptop.json("nodes")["members"]] == ["n2", "n3"]
 
 
-@pytest.mark.long
 def test_interrupted_init_restores_a_cluster_from_s3(cluster, laptop, bucket):
     _, n2, n3 = cluster.hosts
     service = f'image = "{ensure_image(host=n2.docker_url)}"\nreplicas = 2\nvolumes = ["notes:/notes"]\n'
@@ -599,7 +586,6 @@ def test_interrupted_init_restores_a_cluster_from_s3(cluster, laptop, bucket):
     laptop.orca("volume", "rm", "notes", "--yes").good()
 
 
-@pytest.mark.long
 def test_nodes_add_works_with_a_password_for_sudo_rs_and_inherits_settings(cluster, laptop):
     _, n2, n3 = cluster.hosts
     remove_node(n3)
@@ -618,7 +604,6 @@ def test_nodes_add_works_with_a_password_for_sudo_rs_and_inherits_settings(clust
     assert {one["name"] for one in members if one["state"] == "alive"} == {n2.name, "n2-2"}
 
 
-@pytest.mark.long
 def test_released_node_installed_by_hand_is_put_back_and_then_upgraded(cluster, laptop):
     """Its unit is that of 0.1.0, from which it goes to the last release by hand."""
     host, old = cluster.hosts[2], HAND_PYTHON
@@ -659,7 +644,6 @@ def test_released_node_installed_by_hand_is_put_back_and_then_upgraded(cluster, 
     host.run(new, "-c", "import gguf, llama_cpp").good()
 
 
-@pytest.mark.long
 def test_node_of_0_1_0_installed_by_hand_is_upgraded_once_it_has_stopped(cluster, laptop):
     host = cluster.hosts[2]
     new, old_cli = running_python(host), (HAND_PYTHON, "-m", "orca")

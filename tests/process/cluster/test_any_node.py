@@ -5,6 +5,8 @@ import os
 import signal
 from typing import Any
 
+import pytest
+
 from tests.support.http_client import fetch
 from tests.support.local_cluster import SETTLE_S, Cluster, Peer, running_cluster
 from tests.support.paths import ROOT
@@ -57,6 +59,7 @@ def check_cordons_and_waiting_reason(cluster: Cluster) -> None:
     assert sorted(one["availability"] for one in members) == ["active", "cordoned", "cordoned"]
 
 
+@pytest.mark.long
 def test_every_node_reports_all_replicas_and_names_the_dead_node() -> None:
     with running_cluster(3) as cluster:
         cluster.wait_settled()

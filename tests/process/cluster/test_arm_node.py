@@ -20,6 +20,7 @@ pytestmark = [
     pytest.mark.skipif(PLATFORM != "linux-64", reason="needs an x86-64 machine"),
     pytest.mark.skipif(not shutil.which("qemu-aarch64"), reason="needs qemu-user"),
     pytest.mark.skipif(not ARM_LIBC.exists(), reason="needs libc6-arm64-cross"),
+    pytest.mark.long,
 ]
 
 

@@ -83,6 +83,7 @@ def test_deploy_logs_in_once_and_learns_every_node(laptop):
     assert laptop.nodes() == dict(zip(("n1", "n2", "n3"), ADDRESSES, strict=True))
 
 
+@pytest.mark.long
 def test_commands_of_the_shell_share_its_login(laptop):
     before = laptop.ssh.logins()
     assert "hello" in laptop.run("orca", "--node", ADDRESSES[0], "shell", "-c", "ps hello && scale hello=1")
@@ -90,6 +91,7 @@ def test_commands_of_the_shell_share_its_login(laptop):
     assert f"n3 at {ADDRESSES[2]}" in laptop.run("orca", "shell", "-c", "use n2 && use n3")
 
 
+@pytest.mark.long
 def test_git_push_uses_the_context(laptop, tmp_path):
     project = shutil.copytree(ROOT / "orca/examples/hello", tmp_path / "shop")
     (project / "service.toml").write_text((project / "service.toml").read_text().replace('"/hello"', '"/shop"'))
@@ -161,6 +163,7 @@ def test_unknown_host_key_is_reported_for_every_node(laptop):
     assert laptop.run("orca", "ls", fails=True).count("host key verification failed") == 2
 
 
+@pytest.mark.long
 def test_https_context_with_one_address_learns_the_others(laptop):
     _, second, third = laptop.cluster.nodes
     ca = second.file("ca.pem", second.cli("ca", "show", "--pem").good().out)

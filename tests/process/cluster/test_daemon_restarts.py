@@ -17,7 +17,7 @@ from tests.support.local_cluster import SETTLE_S, Cluster, Peer
 from tests.support.service_files import HELLO_WAT, container, module, worker
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.docker
+pytestmark = [pytest.mark.docker, pytest.mark.long]
 WEBSOCKET_SERVER = r"""cat > /tmp/serve <<'END'
 while read -r name value && [ -n "$value" ]; do
   case $name in [Ss]ec-*-[Kk]ey:) key=$(echo "$value" | tr -d '\r') ;; esac

@@ -22,6 +22,8 @@ from tests.support.local_cluster import SETTLE_S, Cluster, Peer, allow_more_time
 from tests.support.paths import ROOT
 from tests.support.waiting import pause, until
 
+pytestmark = pytest.mark.long
+
 LOCKED_OUT_S = 5.0
 KILLS = int(os.environ.get("ORCA_JOIN_KILLS", "4"))
 
@@ -50,6 +52,7 @@ def known_nodes(member: Peer) -> set[str]:
     return {one["name"] for one in quorum["members"]} if quorum is not None else set()
 
 
+@pytest.mark.medium
 def test_invalid_join_tokens_are_rejected_with_a_reason_and_change_nothing(tmp_path: Path) -> None:
     with running_cluster(1) as cluster, running_cluster(1) as other:
         founder, stranger = cluster.nodes[0], other.nodes[0]
@@ -106,7 +109,6 @@ def is_one_node_with_one_use(founder: Peer, peer: Peer, token: str) -> None:
     assert token.split("-")[3] not in peer.log + founder.log
 
 
-@pytest.mark.long
 def test_joiner_killed_at_every_step_joins_once_and_uses_the_token_once(tmp_path: Path) -> None:
     with running_cluster(1) as cluster, relay_to("127.0.0.1", cluster.nodes[0].mesh) as relay:
         founder, peer = cluster.nodes[0], newcomer(tmp_path)
@@ -131,7 +133,6 @@ def test_joiner_killed_at_every_step_joins_once_and_uses_the_token_once(tmp_path
                 peer.kill()
 
 
-@pytest.mark.long
 def test_join_succeeds_after_the_member_is_killed_at_every_step(tmp_path: Path) -> None:
     with running_cluster(1) as cluster, relay_to("127.0.0.1", cluster.nodes[0].mesh) as relay:
         founder, peer = cluster.nodes[0], newcomer(tmp_path)
@@ -210,6 +211,7 @@ def locked_out(cluster: Cluster, removed: Peer) -> None:
     until(lambda: expected_text in removed.log, f"{removed.name} logs the reason", LOCKED_OUT_S)
 
 
+@pytest.mark.medium
 def test_removed_node_is_permanently_locked_out_within_five_seconds(tmp_path: Path) -> None:
     with running_cluster(3) as cluster:
         leader = cluster.wait_settled()
@@ -266,6 +268,7 @@ def test_leaving_node_hands_over_its_vote_and_rejoins_as_the_same_node() -> None
         cluster.wait_values("kept", ["word"])
 
 
+@pytest.mark.medium
 def test_ca_rotation_reissues_every_node_certificate_and_drops_the_old_ca() -> None:
     with running_cluster(3) as cluster:
         leader = cluster.wait_settled()

@@ -14,6 +14,8 @@ from tests.support.local_cluster import SETTLE_S, Cluster, Peer, running_cluster
 from tests.support.ports import free_port
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.long
+
 KEY = base64.b64encode(bytes(range(32))).decode()
 
 

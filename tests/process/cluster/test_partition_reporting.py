@@ -3,9 +3,13 @@
 import time
 from typing import Any
 
+import pytest
+
 from tests.process.cluster.firewall import firewall
 from tests.support.local_cluster import SETTLE_S, Peer, running_cluster
 from tests.support.waiting import until
+
+pytestmark = pytest.mark.long
 
 CONFIG = "[cluster]\nvoters = 3\nvoter_replace_after_s = 60\n"
 

@@ -63,6 +63,7 @@ def cut(wall, victims, direction):
         wall.cut(itertools.product(others, isolated))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("count", first_only([3, 5]))
 def test_random_partitions_keep_the_majority_writable_and_stay_linearizable(count):
     print(f"seed {SEED}")  # noqa: T201

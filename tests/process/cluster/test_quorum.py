@@ -2,9 +2,13 @@
 
 import re
 
+import pytest
+
 from tests.process.cluster.availability import assert_writable
 from tests.support.local_cluster import SETTLE_S, Cluster, Peer, running_cluster
 from tests.support.waiting import until
+
+pytestmark = pytest.mark.long
 
 REPLACE_AFTER_S = 3
 CONFIG = f"[cluster]\nvoters = 3\nvoter_replace_after_s = {REPLACE_AFTER_S}\n"
@@ -42,6 +46,7 @@ def test_permanently_lost_voter_is_replaced_and_writes_resume_after_an_election(
         cluster.wait_values("kept", ["before", "after"])
 
 
+@pytest.mark.medium
 def test_permanently_lost_quorum_is_recovered_from_a_survivor() -> None:
     with running_cluster(5, config=CONFIG) as cluster:
         leader = cluster.wait_settled()

@@ -8,6 +8,8 @@ from tests.process.cluster.test_worker import SAY_ENVIRONMENT
 from tests.support.local_cluster import SETTLE_S, Peer, running_cluster
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.long
+
 EVERYWHERE = '[[service]]\nname = "agent"\nruntime = "wasm"\nmodule = "agent.wat"\nport = 80\nmode = "global"\n'
 
 
@@ -49,7 +51,6 @@ def test_witness_votes_but_runs_nothing_and_changes_its_role_without_abandoning_
         until(lambda: cluster.leader() not in (None, witness), "the other server leads", SETTLE_S)
 
 
-@pytest.mark.long
 def test_cluster_comes_to_one_history_after_a_restored_witness_has_elected_the_stale_server(tmp_path):
     with running_cluster(2) as cluster:
         stale, survivor = cluster.nodes

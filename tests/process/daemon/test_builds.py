@@ -22,7 +22,7 @@ from tests.support.images import WEB_IMAGE, docker, ensure_image
 from tests.support.loopback_registry import PASSWORD, USER, needs_registry, running_registries
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.docker
+pytestmark = [pytest.mark.docker, pytest.mark.long]
 FROM = f"FROM {WEB_IMAGE}\n"
 SECRET = "swordfish-4711"
 LIMITED = ("--role", "deployer", "--project")
@@ -77,7 +77,6 @@ def leftovers(node):
     return found
 
 
-@pytest.mark.long
 def test_buildkit_syntax_and_options_take_effect_and_only_a_change_is_deployed(node, project):
     dockerfile = f"""FROM --platform=$BUILDPLATFORM {WEB_IMAGE} AS wanted
 ARG TARGETARCH
@@ -147,7 +146,6 @@ def test_image_is_built_once_and_after_the_image_that_it_uses(node, project):
     assert node.cli("plan", str(project.path)).out.count("to be built") == 3
 
 
-@pytest.mark.long
 def test_later_builds_of_a_large_context_get_its_changes(node, project):
     project.compose(".")
     modules = {f"modules/{number // 20}/{number}.js": str(number) for number in range(600)}
@@ -194,7 +192,6 @@ def test_failed_or_interrupted_build_leaves_nothing_behind(node, project):
 
 
 @needs_registry
-@pytest.mark.long
 def test_private_base_image_needs_the_login_and_a_newer_one_is_deployed(node, project):
     with running_registries() as registries:
         try:
@@ -214,6 +211,7 @@ def test_private_base_image_needs_the_login_and_a_newer_one_is_deployed(node, pr
             node.cli("rm", "--yes", f"{project.name}/app")
 
 
+@pytest.mark.medium
 def test_limited_token_builds_for_its_project_and_reaches_nothing_else(node, project, tmp_path):
     other = Project(tmp_path)
     cached = FROM + "RUN --mount=type=cache,target=/cache touch /cache/{} && ls /cache > /seen\n"
@@ -255,6 +253,7 @@ def test_limited_token_builds_for_its_project_and_reaches_nothing_else(node, pro
         docker("rmi", hosts)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     "build",
     [
@@ -328,7 +327,6 @@ def test_later_deploy_runs_its_own_build_whichever_ends_last(node, project):
     assert project.shell(node, "echo $TICKET") == [str(newer)]
 
 
-@pytest.mark.long
 def test_targets_of_one_context_wait_for_its_migration_and_roll_back_as_hinted(node, project):
     def releases():
         return [node.cli("exec", f"{project.name}/{name}", "--", "cat", f"/{name}").good().out for name in names]

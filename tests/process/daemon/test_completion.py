@@ -12,6 +12,8 @@ from tests.process.daemon.terminal import terminal
 from tests.support.daemon import Node
 from tests.support.service_files import HELLO_WAT, module
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture(scope="module")
 def environ(wasm_node: Node) -> dict[str, str]:

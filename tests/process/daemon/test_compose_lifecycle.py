@@ -12,7 +12,7 @@ from tests.support.daemon import fetch, running_node
 from tests.support.images import WEB_IMAGE, docker, ensure_image
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.docker
+pytestmark = [pytest.mark.docker, pytest.mark.long]
 
 SERVE = "trap 'exit 0' TERM; httpd -p 8080 -h /tmp; sleep 999 & wait"
 CHECKED_IMAGE = "orca-test-healthcheck:1"
@@ -86,7 +86,6 @@ def test_one_shots_run_once_and_servers_come_back(node):
     assert runs(node, "seed") == 2
 
 
-@pytest.mark.long
 def test_servers_with_a_restart_policy_are_healthy_and_follow_it(node):
     routed = {"expose": ["8080"], "labels": {"orca.domain": "no.localhost"}}
     services = {
@@ -174,7 +173,6 @@ def test_healthcheck_of_an_image_gates_dependents(node):
 
 
 @needs_own_engine
-@pytest.mark.long
 def test_server_comes_back_after_a_reboot_and_a_one_shot_does_not():
     with tempfile.TemporaryDirectory(prefix="orca-", ignore_cleanup_errors=True) as made, own_engine(Path(made)) as one:
         url = f"unix://{one.socket}"
@@ -206,7 +204,6 @@ def test_request_in_flight_gets_the_stop_grace_period(node):
     (node.directory / "out/received").touch()
 
 
-@pytest.mark.long
 def test_update_without_a_health_check_routes_only_to_a_replica_that_listens(node):
     def release(number, boot):
         script = f"echo {number} >/tmp/index.html; {boot}; {SERVE}"

@@ -14,7 +14,7 @@ from tests.support.images import WEB_IMAGE, docker, ensure_image, remove_by_labe
 from tests.support.service_files import HELLO_WAT
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.docker, pytest.mark.compose]
+pytestmark = [pytest.mark.docker, pytest.mark.compose, pytest.mark.long]
 COUNT_STARTS = "for d in /plain /named /anonymous /data; do [ ! -d $$d ] || echo x >> $$d/starts; done; exec sleep 999"
 
 
@@ -72,7 +72,6 @@ def with_every_kind_of_volume(project, **settings):
     return "/plain", "/named", "/anonymous", "/data"
 
 
-@pytest.mark.long
 def test_project_is_listed_logged_and_removed_as_a_whole_and_keeps_its_data(project):
     name = project.name
     others = {
@@ -113,6 +112,7 @@ def test_project_is_listed_logged_and_removed_as_a_whole_and_keeps_its_data(proj
     assert project.orca("ps", name).code == 3
 
 
+@pytest.mark.medium
 def test_down_with_volumes_deletes_only_what_orca_created_for_the_project(project):
     name, other = project.name, Project(project.node)
     bind, device = project.node.directory / f"{name}-bind", project.node.directory / f"{name}-device"
@@ -171,6 +171,7 @@ def test_down_with_volumes_fails_for_a_volume_that_a_container_still_refers_to(p
     assert f"deleted volume {name}/plain" in project.orca("down", name, "--volumes", "--yes").good().out
 
 
+@pytest.mark.medium
 def test_adoption_keeps_every_kind_of_volume_through_updates_and_removal(project):
     everything = with_every_kind_of_volume(project)
     project.compose("up", "-d")
@@ -235,6 +236,7 @@ def test_nothing_is_stopped_for_a_deploy_that_cannot_start(project):
     assert docker("inspect", "-f", "{{.State.StartedAt}}", f"{project.name}-a-1") == started
 
 
+@pytest.mark.medium
 def test_bind_mount_is_adopted_only_where_it_is_and_never_has_two_writers(project):
     project.write(mounts=["./elsewhere:/plain"])
     project.compose("up", "-d")
@@ -251,6 +253,7 @@ def test_bind_mount_is_adopted_only_where_it_is_and_never_has_two_writers(projec
     project.orca("rm", "--yes", f"{project.name}/a").good()
 
 
+@pytest.mark.medium
 def test_external_volume_must_exist_and_a_limited_token_cannot_link_it(project):
     exact = f"{project.name}-exact"
     project.write({"v": {"external": True, "name": exact}}, mounts=["v:/named"])
@@ -284,6 +287,7 @@ def test_volume_that_orca_filled_is_not_replaced_by_one_with_the_exact_name(proj
     project.orca("rm", "--yes", f"{project.name}/a").good()
 
 
+@pytest.mark.medium
 def test_deployed_project_is_not_renamed_onto_empty_volumes(project):
     project.write({"plain": None}, mounts=["plain:/plain"])
     project.orca("deploy").good()
@@ -298,7 +302,6 @@ def test_deployed_project_is_not_renamed_onto_empty_volumes(project):
     project.orca("rm", "--yes", f"{project.name}/a", f"{project.name}-new/a").good()
 
 
-@pytest.mark.long
 def test_mount_options_reach_the_container(project):
     write_files(project.directory, {"host/file": "bound\n", "relabeled/file": "labeled\n"})
     bound = {"driver_opts": {"type": "none", "o": "bind", "device": str(project.directory / "host")}}
@@ -318,7 +321,6 @@ def test_mount_options_reach_the_container(project):
     project.orca("rm", "--yes", f"{project.name}/a", f"{project.name}/store").good()
 
 
-@pytest.mark.long
 def test_accented_text_survives_an_ascii_locale(project):
     project.write(environment={"FILE": "é", "SHELL_": "${WORD}"})
     ascii_only = {"LC_ALL": "C", "PYTHONIOENCODING": "ascii", "WORD": "ñ"}

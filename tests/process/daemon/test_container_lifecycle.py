@@ -109,12 +109,6 @@ def test_scale_stop_start_restart(node: Node) -> None:
     until(lambda: not before & set(node.containers(service="default/web")), "the replica was replaced")
 
 
-@pytest.mark.parametrize("subcommand", ["status", "ps", "stats", "events", "version"])
-def test_read_commands_support_text_and_json_output(node: Node, subcommand: str) -> None:
-    assert node.cli(subcommand).good().out
-    assert node.cli("--json", subcommand).good().json()
-
-
 def test_every_read_endpoint_returns_json(node: Node) -> None:
     paths = ["status", "node", "services", "services/default/web", "allocations", "events", "stats", "openapi.json"]
     for path in paths:

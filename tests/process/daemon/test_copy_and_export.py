@@ -16,7 +16,7 @@ from tests.support.orca.cli.in_process import invoke
 from tests.support.paths import ROOT
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.docker
+pytestmark = [pytest.mark.docker, pytest.mark.long]
 COMPOSE = f"""
 name: shop
 services:
@@ -134,6 +134,7 @@ async def test_directory_keeps_its_modes_and_links_in_both_directions(here):
     assert (here / "followed").read_bytes() == (source / "run.sh").read_bytes()
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     ("source", "destination", "error"),
     [
@@ -156,6 +157,7 @@ async def test_failed_cp_changes_nothing(here, source, destination, error):
     assert [path.read_text() for path in here.iterdir()] == ["mine"]
 
 
+@pytest.mark.medium
 def test_tar_stream_is_extracted_and_audited(nodes):
     docker_node, other_node = nodes
     archive = io.BytesIO()

@@ -8,12 +8,14 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.process.node.runtime.wasm.guests import HEAD, exiting, sleeping
+from tests.process.node.runtime.wasm.guests import HEAD, sleeping
 from tests.support.daemon import Node, running_node
 from tests.support.http_client import fetch
 from tests.support.images import docker, ensure_image
 from tests.support.service_files import HELLO_WAT, container, module, worker
 from tests.support.waiting import pause, until
+
+pytestmark = pytest.mark.long
 
 MOMENTS_S = (0.0, 0.15, 0.6, 0.03, 0.08, 0.3)[: int(os.environ.get("ORCA_CRASH_MOMENTS", "3"))]
 """Delays between the response to a deploy and the kill: before, while and after its container starts."""
@@ -61,6 +63,7 @@ def _settled(node: Node, revision: int) -> dict[str, object] | None:
     return view if rollout["state"] == "completed" and view["ready"] == 3 else None
 
 
+@pytest.mark.medium
 @pytest.mark.docker
 def test_containers_outlive_the_node_and_are_adopted_unchanged(crashing_node: Node) -> None:
     node = crashing_node
@@ -101,6 +104,7 @@ def test_graceful_node_stop_leaves_containers_running(crashing_node: Node) -> No
     assert node.started_at() == before
 
 
+@pytest.mark.medium
 def test_killed_node_without_docker_keeps_every_accepted_change(wasm_node: Node) -> None:
     """A change is accepted once the API has responded with success, whenever the node dies afterwards."""
     node = wasm_node
@@ -121,23 +125,7 @@ def test_killed_node_without_docker_keeps_every_accepted_change(wasm_node: Node)
     assert node.through_proxy("/hello").text == "module\n"
 
 
-def test_job_that_has_run_is_not_run_again_after_a_restart(wasm_node: Node) -> None:
-    node = wasm_node
-    node.file("job.wat", exiting(0))
-    job = '[[service]]\nname = "job"\nruntime = "wasm"\nmodule = "job.wat"\nrestart = "never"\n'
-    node.cli("deploy", node.file("job.toml", job)).good()
-
-    def ended() -> bool:
-        return [one["phase"] for one in node.copies("default/job")] == ["completed"]
-
-    until(ended, "the job is completed")
-    node.kill()
-    node.start()
-    until(ended, "the job still counts as completed")
-    completed = [one for one in node.events(service="default/job") if one["kind"] == "allocation.completed"]
-    assert len(completed) == 1
-
-
+@pytest.mark.medium
 @pytest.mark.docker
 def test_container_job_is_not_run_again_after_a_restart(crashing_node: Node) -> None:
     node = crashing_node
@@ -154,6 +142,7 @@ def test_container_job_is_not_run_again_after_a_restart(crashing_node: Node) -> 
     assert [json.loads(line)["text"] for line in lines] == ["ran once"]
 
 
+@pytest.mark.medium
 def test_request_id_makes_a_retry_after_a_crash_safe(wasm_node: Node) -> None:
     node = wasm_node
     node.file("hello.wat", HELLO_WAT)

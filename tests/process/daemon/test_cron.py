@@ -12,7 +12,7 @@ from tests.support.image_app import App
 from tests.support.images import WEB_IMAGE, ensure_image
 from tests.support.waiting import pause, until
 
-pytestmark = pytest.mark.docker
+pytestmark = [pytest.mark.docker, pytest.mark.long]
 SPEC = f"""
 [[service]]
 name = "tick"

@@ -5,10 +5,14 @@ import signal
 import subprocess
 import sys
 
+import pytest
+
 from tests.support.commands import Finished
 from tests.support.daemon import Node
 from tests.support.service_files import HELLO_WAT
 from tests.support.waiting import PATIENCE_S, until
+
+pytestmark = pytest.mark.long
 
 SPEC = """
 [[service]]

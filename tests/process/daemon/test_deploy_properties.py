@@ -30,6 +30,8 @@ from tests.support.deploy_rules import (
 from tests.support.images import WEB_IMAGE
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.long
+
 FURTHER_SEEDS = range(int(os.environ.get("ORCA_DEPLOY_SEEDS", "0")))
 
 PAGES = (f"{BIND}index", f"{BIND}about", f"{BIND}blog/post")

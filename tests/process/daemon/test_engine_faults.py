@@ -20,7 +20,7 @@ from tests.support.images import WEB_IMAGE, docker, ensure_image
 from tests.support.service_files import HELLO_WAT, module, worker
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.docker, needs_own_engine]
+pytestmark = [pytest.mark.docker, needs_own_engine, pytest.mark.long]
 SLOW_START_S = 5.0
 
 
@@ -87,6 +87,7 @@ def runs(node: Node, engine: OwnEngine) -> dict[str, str]:
     return {one: docker("inspect", "--format", form, one, host=url) for one in node.containers(host=url)}
 
 
+@pytest.mark.medium
 def test_stopped_engine_is_reported_and_recovers(engine: OwnEngine, node_of: Node) -> None:
     node, url = node_of, f"unix://{engine.socket}"
     with constant_requests(node, "/hello", SPARSE_S) as responses:

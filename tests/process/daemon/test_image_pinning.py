@@ -15,7 +15,7 @@ from tests.support.images import WEB_IMAGE, docker, ensure_image
 from tests.support.loopback_registry import needs_registry, running_registries, self_signed_registry, watched_registry
 from tests.support.waiting import pause, until
 
-pytestmark = pytest.mark.docker
+pytestmark = [pytest.mark.docker, pytest.mark.long]
 BUILD = 'build = "./src"'
 QUICK_COLLECTION = "[store]\nunused_images_kept_s = 3.0\n"
 
@@ -44,7 +44,6 @@ def digest(node, app):
     return node.service(app.id)["image_digest"]
 
 
-@pytest.mark.long
 def test_preview_of_a_running_project_gets_its_image_although_the_tag_has_moved(node, app):
     app.source("one")
     app.build(app.image)
@@ -62,7 +61,6 @@ def test_preview_of_a_running_project_gets_its_image_although_the_tag_has_moved(
     node.cli("down", preview.project, "--volumes", "--yes").good()
 
 
-@pytest.mark.long
 def test_changed_source_is_deployed_and_unchanged_source_is_not(node, app):
     repository = Repository(app.path)
     app.source("one")
@@ -97,7 +95,6 @@ def test_changed_source_is_deployed_and_unchanged_source_is_not(node, app):
     assert versions(node, app) == ["two"]
 
 
-@pytest.mark.long
 def test_changed_base_image_is_deployed(node, app):
     base = f"{app.project}-base:1"
     for word in ("old", "new"):
@@ -110,6 +107,7 @@ def test_changed_base_image_is_deployed(node, app):
     assert "BASE=new" in node.cli("exec", app.id, "--", "env").good().out
 
 
+@pytest.mark.medium
 def test_every_later_start_runs_the_pinned_image_after_its_tag_moved(node, app):
     app.source("one")
     app.build(app.image)
@@ -131,6 +129,7 @@ def test_every_later_start_runs_the_pinned_image_after_its_tag_moved(node, app):
     assert versions(node, app) == ["two"]
 
 
+@pytest.mark.medium
 def test_api_hides_pins_in_specs_and_ignores_those_of_clients(node, app):
     app.source("one", more='VOLUME ["/b/", "/a//c"]\n')
     app.build(app.image)
@@ -164,7 +163,6 @@ def test_image_that_appears_after_the_deploy_is_pinned_in_place(node, app):
 
 
 @needs_registry
-@pytest.mark.long
 def test_repushed_tag_is_deployed_and_rollback_pulls_the_old_digest(node, app):
     with running_registries() as registries:
         tag = f"{registries.open}/{app.project}:latest"
@@ -191,7 +189,6 @@ def test_repushed_tag_is_deployed_and_rollback_pulls_the_old_digest(node, app):
 
 
 @needs_registry
-@pytest.mark.long
 def test_multi_platform_image_is_pinned_to_its_manifest_list(node, app, registry, monkeypatch):
     monkeypatch.setenv("BUILDX_NO_DEFAULT_ATTESTATIONS", "1")  # or the containerd store pushes an index for each image
     port, media = int(registry.rpartition(":")[2]), "application/vnd.docker.distribution.manifest"
@@ -225,7 +222,6 @@ def test_multi_platform_image_is_pinned_to_its_manifest_list(node, app, registry
 
 
 @needs_registry
-@pytest.mark.long
 def test_collection_removes_only_orcas_images_that_no_cluster_needs(app, registry):
     pulled, users = f"{registry}/{app.project}:1", f"{app.project}-users:1"
     app.source("pulled")
@@ -314,7 +310,6 @@ def tag_manifest_list(registry, app, digests):
 
 
 @needs_registry
-@pytest.mark.long
 def test_followed_tag_costs_one_head_and_only_the_clusters_platform_counts(node, app, registry, monkeypatch):
     monkeypatch.setenv("BUILDX_NO_DEFAULT_ATTESTATIONS", "1")
     own = docker("version", "--format", "{{.Server.Arch}}").strip()

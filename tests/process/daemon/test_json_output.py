@@ -27,6 +27,8 @@ from tests.support.ports import free_port
 from tests.support.service_files import HELLO_WAT, module, worker
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.long
+
 SAYING_WAT = answer("content-type: text/plain\n\nsaid\n")
 
 

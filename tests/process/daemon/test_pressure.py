@@ -10,6 +10,8 @@ from tests.support.images import ensure_image
 from tests.support.service_files import HELLO_WAT, module, worker
 from tests.support.waiting import pause, until
 
+pytestmark = pytest.mark.long
+
 IDLE_S = 3.0
 REPLICAS = 6
 

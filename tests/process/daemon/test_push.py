@@ -15,6 +15,8 @@ from tests.support.images import WEB_IMAGE, docker, ensure_image
 from tests.support.service_files import HELLO_WAT, module
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.long
+
 BROKEN_WAT = '(module (memory (export "memory") 1) (func (export "_start") unreachable))'
 PACK_BYTES_MAX = 300_000
 SERVICE = module(more='health = "/hello"')
@@ -55,6 +57,7 @@ def token(node: Node, *args: str) -> str:
     return made
 
 
+@pytest.mark.medium
 def test_every_push_is_deployed(node: Node, repository: Repository) -> None:
     output = repository.push(node).good()
     assert "remote: deploying" in output
@@ -140,6 +143,7 @@ def test_push_works_after_the_repository_cache_is_lost(node: Node, repository: R
     assert response(node) == "second"
 
 
+@pytest.mark.medium
 def test_unauthorized_push_is_rejected_with_the_reason(node: Node, repository: Repository) -> None:
     viewer, other = token(node, "--role", "viewer"), token(node, "--role", "deployer", "--project", "blog")
     assert "could not read Username" in repository.push(node, token="orca-api-abcd-" + "a" * 52).rejected()
@@ -173,12 +177,14 @@ def test_only_main_and_master_are_deployed(node: Node, repository: Repository) -
     assert "received no branch" in repository.push(node, "v1").rejected()
 
 
+@pytest.mark.medium
 def test_oversized_push_is_rejected(node: Node, repository: Repository) -> None:
     repository.commit({"large": os.urandom(PACK_BYTES_MAX)})
     output = repository.push(node).rejected()
     assert "pack exceeds maximum allowed size" in output
 
 
+@pytest.mark.medium
 def test_files_of_the_node_are_out_of_reach(node: Node, repository: Repository) -> None:
     secret = node.file("secret.wat", HELLO_WAT)
     repository.commit({"service.toml": SERVICE.replace("hello.wat", secret)})
@@ -204,6 +210,7 @@ def test_push_may_prune_and_an_unknown_option_is_rejected(node: Node, repository
     assert "unknown push option 'force'" in repository.push(node, "--push-option=force").rejected()
 
 
+@pytest.mark.medium
 def test_pruning_push_keeps_the_services_of_a_file_that_it_does_not_read(node: Node, repository: Repository) -> None:
     kept, old = (f"  {name}: {{x-orca: {{module: hello.wat, path: /{name}}}}}\n" for name in ("kept", "old"))
     repository.git("rm", "service.toml")
@@ -269,6 +276,7 @@ def test_push_deploys_a_directory_unless_it_needs_submodules_or_lfs_files(node, 
     assert response(node) == "second"
 
 
+@pytest.mark.medium
 def test_push_that_does_harm_needs_its_option(node, repository):
     repository.commit({"service.toml": f'{SERVICE}domain = "one.test"\n'})
     repository.push(node, "--push-option=yes").good()

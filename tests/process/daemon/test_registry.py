@@ -28,7 +28,7 @@ from tests.support.loopback_registry import (
 from tests.support.ports import free_port
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.docker, needs_registry]
+pytestmark = [pytest.mark.docker, needs_registry, pytest.mark.long]
 
 LARGE_BYTES = 48 * 2**20
 DEADLINE = '[service.deploy]\ndeadline = "3s"\n'

@@ -74,6 +74,7 @@ def logins(node, registry):
     return [one["project"] for one in node.get("/v1/registries").json()["logins"] if one["registry"] == registry]
 
 
+@pytest.mark.long
 def test_login_serves_every_node_until_logout(nodes, registries, app):
     member, worker = nodes
     login = ("registry", "login", registries.private, "-u", USER, "--password-stdin")
@@ -91,6 +92,7 @@ def test_login_serves_every_node_until_logout(nodes, registries, app):
     assert member.cli("registry", "logout", registries.private).code == 3
 
 
+@pytest.mark.long
 def test_docker_login_on_one_node_is_enough(nodes, registries, app):
     member, _ = nodes
     docker_login(member.directory, registries.private)

@@ -16,7 +16,7 @@ from tests.support.ports import free_port
 from tests.support.service_files import container
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.docker
+pytestmark = [pytest.mark.docker, pytest.mark.long]
 SETTLE_S = 60.0
 SERVER = r"""cat > /tmp/serve <<'END'
 read -r method path version

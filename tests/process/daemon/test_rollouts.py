@@ -10,6 +10,8 @@ from tests.support.commands import Finished
 from tests.support.daemon import Node
 from tests.support.service_files import HELLO_WAT
 
+pytestmark = pytest.mark.long
+
 BROKEN_WAT = '(module (memory (export "memory") 1) (func (export "_start") unreachable))'
 OTHER_WAT = HELLO_WAT.replace("nmodule", "nsecond")
 REPLICAS = 3
@@ -75,6 +77,7 @@ def test_green_gets_no_traffic_until_promoted_and_rollback_is_fast(node: Node) -
     node.wait_ready("default/web", REPLICAS)
 
 
+@pytest.mark.medium
 def test_unhealthy_revision_rolls_back_automatically_and_deploy_reports_it(node: Node) -> None:
     with constant_requests(node, "/web") as responses:
         done = deploy(node, "broken", '[service.deploy]\nauto_rollback = true\ndeadline = "4s"\n')

@@ -17,6 +17,8 @@ from tests.support.screen import screen
 from tests.support.service_files import HELLO_WAT, module
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.long
+
 PROMPT = "1 of 1 voters"
 """Part of the toolbar, which appears when the shell is ready for input."""
 TAB, CTRL_C, CTRL_D, CTRL_R = "\t", "\x03", "\x04", "\x12"
@@ -36,6 +38,7 @@ def shell(node: Node, tmp_path: Path) -> Iterator[Terminal]:
         yield made
 
 
+@pytest.mark.medium
 def test_commands_run_without_the_orca_prefix_and_the_toolbar_shows_the_cluster(shell: Terminal) -> None:
     shell.type("ps\r")
     shell.wait_for("hello       2")
@@ -70,6 +73,7 @@ def test_follow_up_question_is_about_the_service_of_the_previous_one(node: Node)
     assert json.loads("{" + reply)["about"] == ["hello"]
 
 
+@pytest.mark.medium
 def test_sentence_is_asked_and_changes_nothing(shell: Terminal, node: Node) -> None:
     shell.type("what's the image of hello\r")
     shell.wait_for("topic: version; subject: hello")

@@ -9,7 +9,7 @@ from tests.process.daemon.repository import Repository
 from tests.support.images import WEB_IMAGE, docker, ensure_image
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.docker
+pytestmark = [pytest.mark.docker, pytest.mark.long]
 WRITER = "trap 'sleep 0.5; echo stop >> /data/log; exit' TERM; echo start >> /data/log; while :; do sleep 0.1; done"
 
 
@@ -58,6 +58,7 @@ services:
         until(lambda: not self.has_alert(), "the alert is resolved")
 
 
+@pytest.mark.medium
 def test_bind_is_created_and_never_has_two_writers(node, tmp_path):
     app = App(node, tmp_path, "order", "./deep/data:/data")
     assert "created" in app.deploy().err
@@ -68,7 +69,6 @@ def test_bind_is_created_and_never_has_two_writers(node, tmp_path):
     assert (mount["handling"], mount["nodes"]) == ("pinned", [node.get("/v1/node").json()["facts"]["name"]])
 
 
-@pytest.mark.long
 def test_image_volume_survives_restart_update_and_removal_and_is_per_replica(node, tmp_path):
     image = ensure_image("orca-test-declared:1", changes=["VOLUME /data"])
     app = App(node, tmp_path, "declared", image=image)
@@ -82,6 +82,7 @@ def test_image_volume_survives_restart_update_and_removal_and_is_per_replica(nod
     assert app.cli("exec", f"{app.service}.2", "--", "cat", "/data/log").out == "start\n"
 
 
+@pytest.mark.medium
 def test_directory_replaced_by_an_empty_one_blocks_until_it_is_back(node, tmp_path):
     app, data = App(node, tmp_path, "unmounted", "./data:/data"), tmp_path / "data"
     app.deploy()
@@ -144,7 +145,6 @@ def test_application_saves_its_settings_to_the_host(node, tmp_path):
     assert app.run("cat /app/settings.yaml") == ["edited"]
 
 
-@pytest.mark.long
 def test_config_edit_rolls_out_and_back(node, tmp_path):
     checkout = Repository(tmp_path / "config")
     app = App(node, checkout.path, "config", "./app.conf:/app.conf", "./site:/site:ro")

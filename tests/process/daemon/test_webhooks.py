@@ -19,6 +19,8 @@ from tests.support.http_client import Reply, fetch
 from tests.support.service_files import HELLO_WAT, module
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.long
+
 DOMAIN = "shop.localhost"
 SERVICE = module(more=f'domain = "{DOMAIN}"\nhealth = "/hello"')
 
@@ -131,6 +133,7 @@ def test_commit_that_met_an_obstacle_is_tried_again_and_the_alert_names_it(hook,
     until(lambda: node.cli("webhook").good().err == "", "the error is gone")
 
 
+@pytest.mark.medium
 def test_commit_that_does_harm_waits_for_a_run_with_consent(hook, repository):
     node = hook.node
     repository.commit({"service.toml": SERVICE.replace(DOMAIN, "moved.localhost")})
@@ -182,6 +185,7 @@ def test_poll_deploys_a_directory_with_submodules_and_lfs_files(hook, repository
     node.cli("rm", "--yes", "shop/other").good()
 
 
+@pytest.mark.medium
 def test_unsigned_webhook_does_nothing(hook: Hook, host: GitHost) -> None:
     fetched = host.fetched
     assert hook.call(secret=b"guessed").status == 401
@@ -209,6 +213,7 @@ def test_deploy_that_fails_is_an_event_and_an_alert(hook: Hook, repository: Repo
     assert hook.node.service("shop/hello")["is_stopped"]
 
 
+@pytest.mark.medium
 def test_gitlab_signs_with_its_own_token_and_revoking_the_creator_disables_the_webhook(hook, host):
     node, key, body = hook.node, bytes(range(32)), b'{"ref": "refs/heads/main"}'
     token = (

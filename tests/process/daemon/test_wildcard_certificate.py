@@ -13,7 +13,7 @@ from tests.support.ports import free_port
 from tests.support.service_files import HELLO_WAT
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.pebble
+pytestmark = [pytest.mark.pebble, pytest.mark.long]
 SERVICE = """
 [[service]]
 name = "wild"

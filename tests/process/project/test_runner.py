@@ -15,6 +15,8 @@ from tests.support.junit import Counts, failure_reasons, read_counts, slowest_fi
 from tests.support.paths import ROOT
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.long
+
 PASSES = "def test_passes():\n    pass\n"
 NEEDS_DOCKER = "import pytest\n@pytest.mark.docker\ndef test_it():\n    pass\n"
 OTHER_OUTCOMES = """

@@ -34,7 +34,7 @@ from tests.system.dashboard.api_examples import check_examples
 from tests.system.dashboard.page import Page
 from tests.system.dashboard.shop import LICENSE, POOL_CONFIG, SERVICES, Shop, unmount_pools
 
-pytestmark = [pytest.mark.medium, pytest.mark.browser, pytest.mark.docker]
+pytestmark = [pytest.mark.browser, pytest.mark.docker]
 
 CONFIG = '[api]\ntrust_loopback = false\n[ai.summary]\nurl = "{url}"\nmodel = "large"\n' + POOL_CONFIG
 SERVE = "mkdir -p /tmp/www && exec httpd -f -p 8080 -h /tmp/www"
@@ -189,6 +189,7 @@ def add_and_change_secret(page, name, value):
     page.confirm("Change")
 
 
+@pytest.mark.medium
 def test_login_link_works_once_and_signing_out_ends_the_session(bed, page):
     link = bed.first.cli("web", "--no-open").good().out.strip()
     page.load(link)
@@ -434,6 +435,7 @@ def test_canary_is_promoted(bed, admin):
     admin.see(".card", "Rollout", "Completed", "Revision 2")
 
 
+@pytest.mark.medium
 def test_markup_stays_text_and_exec_works(bed, admin):
     script = f"echo '{MARKUP}'; echo 'plain line'; until test -e /tmp/go; do sleep 1; done; echo 'late line'; sleep 999"
     bed.deploy("noisy", script, f'volumes = ["notes:/notes"]\nenv = {{ NOTE = "{MARKUP}" }}')
@@ -498,6 +500,7 @@ def test_backup_is_made_and_a_failure_is_shown(bed, admin, tmp_path):
     bed.first.cli("backup", "repository", "off").good()
 
 
+@pytest.mark.medium
 def test_viewer_is_denied_changes_and_signed_out_when_revoked(bed, page):
     bed.deploy("docs", extra="replicas = 0")
     page.load(f"{bed.url}#/services/default/docs")

@@ -12,7 +12,7 @@ from tests.support.oidc.provider import running_provider, sign_in_browser
 from tests.support.waiting import until
 from tests.system.dashboard.page import Page
 
-pytestmark = [pytest.mark.medium, pytest.mark.browser, pytest.mark.oidc]
+pytestmark = [pytest.mark.browser, pytest.mark.oidc]
 MARKUP = "<img src=x>/a"
 WEB = '[[service]]\nname = "{name}"\nmodule = "web.wat"\nport = 80\ndomain = "{domain}"\n'
 

@@ -1,4 +1,4 @@
-"""Isso on two servers and a witness, beside a neighbour: an update that is undone, a sick owner and a power cut.
+"""Isso on two servers and a witness, beside a neighbour: a release, a restore, an update, a sick owner and a power cut.
 
 This is the short scenario that CI runs for each of them. The longer ones use more apps, and set the hosts up with
 `orca init`. Its last step, which CI leaves out, restores the witness from an image.
@@ -69,6 +69,26 @@ def test_app_is_protected_and_the_witness_runs_nothing(cluster, site):
     assert "comments: failover protected" in status
     assert "n3 is a witness" in status
     assert cluster.hosts[2].ask("/v1/node")["allocations"] == 0
+
+
+def test_release_keeps_the_comments_and_a_restore_returns_to_before_it_and_is_undone(site):
+    owner = wait_for_protection(site)
+    assert site.visitors.write_once(owner)
+    before_release = set(site.visitors.acknowledged)
+    site.prepare(2)
+    site.shell("orca deploy").good()
+    assert site.releases() == {2}
+    assert site.visitors.write_once(owner)
+    site.check_stored()
+
+    site.shell("orca restore comments --before-deploy --yes").good()
+    assert site.stored() == before_release
+    assert site.releases() == {1}
+
+    site.shell("orca restore comments --undo --yes").good()
+    assert site.releases() == {2}
+    site.check_stored()
+    site.check_integrity()
 
 
 def test_image_that_empties_a_table_only_in_production_is_undone(cluster, servers, site, monkeypatch):

@@ -10,6 +10,7 @@ import tests.__main__ as runner
 from tests.support import schedule
 from tests.support.junit import Counts, read_counts
 from tests.support.paths import ROOT
+from tests.support.results import Result
 
 ALL = ["unit", "process", "system", "alone"]
 
@@ -124,7 +125,8 @@ def test_nightly_run_sets_every_length_that_a_test_reads():
 
 
 def test_schedule_names_existing_files():
-    timed = [path for durations in schedule.recorded_durations().values() for path in durations]
+    durations = schedule.recorded_durations()
+    timed = [*durations["medium"], *durations["long"]]
     assert [path for path in (*schedule.SHARED_CLUSTERS, *timed) if not (ROOT / path).exists()] == []
 
 
@@ -141,12 +143,35 @@ def test_longest_file_starts_first_and_a_file_without_a_duration_last(monkeypatc
 
 def test_saved_durations_keep_the_files_that_were_not_measured(monkeypatch, tmp_path):
     file = tmp_path / "durations.json"
-    file.write_text(json.dumps({"long": {"tests/bed.py": 50, "tests/bench.py": 50, "tests/deleted.py": 50}}))
+    file.write_text(json.dumps({"long": {"tests/bed.py": 50, "tests/javascript.py": 50, "tests/deleted.py": 50}}))
     monkeypatch.setattr(schedule, "DURATIONS", file)
 
-    schedule.save_durations("long", {"tests/bench.py": 1.5, "tests/conftest.py": 70.4})
+    schedule.save_durations("long", {"tests/javascript.py": 1.5, "tests/conftest.py": 70.4})
 
     assert json.loads(file.read_text()) == {"long": {"tests/bed.py": 50, "tests/conftest.py": 70}}
+
+
+def test_whole_ci_run_forgets_the_files_that_have_left_it_and_accounts_for_all_its_time(monkeypatch, tmp_path):
+    moved, failed, slow, fast = (f"tests/system/test_{name}.py" for name in ("tutorial", "journal", "model", "recipes"))
+    file = tmp_path / "durations.json"
+    file.write_text(json.dumps({"medium": {moved: 200, failed: 50}, "rest_of_ci": 1}))
+    monkeypatch.setattr(schedule, "DURATIONS", file)
+    results = [Result(failed, 80, failed=["test_it"]), Result(slow, 70), Result(fast, 2)]
+
+    schedule.save_ci_durations(results, 100, runner.CI_TIERS)
+
+    assert json.loads(file.read_text()) == {"medium": {failed: 50, slow: 70}, "rest_of_ci": 20}
+
+
+def test_tier_takes_its_files_divided_by_its_workers_but_at_least_its_longest_file():
+    process = {f"tests/process/{number}.py": 10 for number in range(12)}
+    system = {"tests/system/a.py": 100, "tests/system/b.py": 10}
+    assert schedule.elapsed_s(process | system, runner.CI_TIERS) == 20 + 100
+
+
+def test_ci_keeps_to_its_budget():
+    """A new step has to replace an old one. Delete a test that another one covers, or mark it `long`."""
+    assert schedule.expected_ci_s(runner.CI_TIERS) <= schedule.CI_BUDGET_S
 
 
 def test_list_of_failures_names_existing_tests():

@@ -47,7 +47,7 @@ def test_every_fault_has_an_effect():
     assert not coverage.ineffective()
 
 
-@pytest.mark.medium
+@pytest.mark.long
 @pytest.mark.parametrize("name", [bug.part.__name__ for bug in BUGS])
 def test_injected_bug_is_caught(name):
     (mutation,) = find([name])

@@ -29,7 +29,7 @@ def deaf(name: str) -> Outcome:
     return repeat(setting, [2])
 
 
-@pytest.mark.medium
+@pytest.mark.long
 def test_lifeguard_has_a_fraction_of_the_false_positives_of_swim() -> None:
     swim, whole = deaf("SWIM"), deaf("Lifeguard (all)")
     assert swim.false_positives > 50
@@ -78,7 +78,7 @@ def test_ten_thousand_members_have_a_change_within_twice_the_epidemic_limit() ->
     assert len(spread.learned_s) == 10_000
 
 
-@pytest.mark.medium
+@pytest.mark.long
 def test_sampled_model_agrees_with_whole_members() -> None:
     whole = large_cluster_experiment.FullSimulation(ORCA, 24, 1).run(changes=5, crashes=3)
     sampled = large_cluster_experiment.sample(ORCA, 24, range(20))

@@ -26,7 +26,7 @@ def search(mutation, plan, first_seed):
     return hunt(replace(mutation, plans=(plan,), run_sound=run_control), SEEDS_MAX, first_seed)
 
 
-@pytest.mark.medium
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("name", "plan", "seed"),
     [

@@ -26,7 +26,7 @@ def test_database_keeps_every_commit_and_recovers_by_itself(seed):
     assert report.done > 100
 
 
-@pytest.mark.medium
+@pytest.mark.long
 @pytest.mark.parametrize("name", [bug.part.__name__ for bug in BUGS])
 def test_injected_bug_is_caught(name):
     (mutation,) = find([name])

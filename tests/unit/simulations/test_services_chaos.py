@@ -28,7 +28,7 @@ def test_budgeted_seeds_find_no_violation_and_every_fault_triggers() -> None:
     assert batch.metrics["responses"] > 500 * seeds
 
 
-@pytest.mark.medium
+@pytest.mark.long
 def test_same_seed_gives_the_same_trace_whatever_the_hashes() -> None:
     seeds = (2,)
     assert digests_under_another_hash_seed(services, seeds) == [str(services.run(seed).digest) for seed in seeds]

@@ -16,7 +16,7 @@ def test_no_request_fails_without_faults_whatever_is_deployed() -> None:
     assert report.figures["responses"] == report.figures["requests"] > 500
 
 
-@pytest.mark.medium
+@pytest.mark.long
 @pytest.mark.parametrize("knob", ["crash", "power", "away", "death", "engine"])
 def test_single_fault_kind_leaves_nothing_behind(knob: str) -> None:
     mood = only_faults(FAULTS, deploy=3.0, scale=5.0, **{knob: 5.0})
@@ -25,7 +25,7 @@ def test_single_fault_kind_leaves_nothing_behind(knob: str) -> None:
     assert report.effects[knob] > 0
 
 
-@pytest.mark.medium
+@pytest.mark.long
 def test_autoscaled_service_follows_load_without_flapping() -> None:
     mood = only_faults(FAULTS, surge=250.0)
     report = services.run(2, None, ServicesPlan(nodes=3, services=1, chaos_s=900.0, requests_per_s=1.0, mood=mood))

@@ -28,7 +28,7 @@ def test_no_seed_loses_a_write_or_leaves_two_owners():
     assert batch.metrics["promotions"] > seeds / 5
 
 
-@pytest.mark.medium
+@pytest.mark.long
 def test_same_seed_gives_the_same_trace_whatever_the_hashes():
     seeds = (2,)
     assert digests_under_another_hash_seed(volumes, seeds) == [str(volumes.run(seed).digest) for seed in seeds]

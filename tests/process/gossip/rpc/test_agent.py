@@ -25,7 +25,7 @@ from orca.errors import ForbiddenError, InvalidRequestError, NodeUnreachableErro
 from tests.support.ports import free_port
 from tests.support.serf_agent import AUTH_KEY, HOST, Agent, running_agent
 
-pytestmark = pytest.mark.serf
+pytestmark = [pytest.mark.serf, pytest.mark.long]
 
 OLD_KEY = bytes(range(16))
 NEW_KEY = bytes(range(16, 32))

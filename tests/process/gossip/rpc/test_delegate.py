@@ -25,6 +25,8 @@ from tests.support.gossip.rpc.memory_backend import AUTH_KEY as OUR_KEY
 from tests.support.gossip.rpc.memory_backend import comes, make_member, served
 from tests.support.serf_agent import AUTH_KEY, HOST, Agent, running_agent
 
+pytestmark = pytest.mark.long
+
 
 class AgentMember:
     """A real agent with our membership in front of it."""

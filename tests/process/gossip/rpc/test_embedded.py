@@ -24,6 +24,8 @@ from tests.support.gossip.live.member import PROFILE
 from tests.support.gossip.rpc.memory_backend import AUTH_KEY, comes
 from tests.support.serf_agent import HOST, read_until, running_agent, running_command
 
+pytestmark = pytest.mark.long
+
 
 class OwnMember:
     """A member of ours, which `kill` ends without a word."""

@@ -13,6 +13,8 @@ from orca.model.ingress.public_address import DnsAccount, DnsProvider
 from tests.support.dns_apis import running_api
 from tests.support.knot import ZONE, needs_knot, running_knot
 
+pytestmark = pytest.mark.long
+
 DOMAINS = (ZONE, f"*.{ZONE}")
 
 

@@ -27,6 +27,8 @@ from tests.support.certificates import TestAuthority
 from tests.support.node.mesh.credentials import TrustedCluster
 from tests.support.node.proxy.proxy_world import Peer, proxy_world, until
 
+pytestmark = pytest.mark.long
+
 WEB = "default/web"
 DELAY_S = 0.3
 FAST, SLOW, FAILING = "/a", "/quiet", "/trap"

@@ -38,6 +38,8 @@ from tests.process.node.proxy.tls_world import CLOSING_GET, GET, connect, show
 from tests.support.certificates import TestAuthority
 from tests.support.node.proxy.proxy_world import OK, Peer, TrioClock, World, until
 
+pytestmark = pytest.mark.long
+
 
 def workers() -> list[int]:
     """The process ids of those that live."""

@@ -11,6 +11,7 @@ from tests.support.images import ensure_image, why_no_docker
 pytestmark = [
     pytest.mark.docker,
     pytest.mark.skipif(bool(why_no_docker()), reason=why_no_docker() or "an engine answers"),
+    pytest.mark.long,
 ]
 
 

@@ -28,6 +28,8 @@ from tests.process.node.runtime.docker_subject import DockerSubject, RealClock
 from tests.support.contracts.runtime import PATIENCE_S, Recorder, ignore_progress, launch, running
 from tests.support.images import docker, engine_answers, ensure_image, why_no_docker
 
+pytestmark = pytest.mark.long
+
 DETECTION_S = 5.0
 MARGIN_S = 3.0
 """Margin for a busy host."""

@@ -22,6 +22,7 @@ from tests.support.images import busybox_tar, docker, ensure_image, why_no_docke
 pytestmark = [
     pytest.mark.docker,
     pytest.mark.skipif(bool(why_no_docker()), reason=why_no_docker() or "an engine answers"),
+    pytest.mark.long,
 ]
 
 
@@ -46,6 +47,7 @@ async def test_missing_image_is_named_in_the_error(subject: DockerSubject) -> No
             await runtime.create(never)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("has_other_name", [False, True])
 async def test_image_that_was_not_synced_before_a_crash_is_fetched_again(
     subject: DockerSubject, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_other_name: bool
@@ -88,6 +90,7 @@ async def test_image_that_was_not_synced_before_a_crash_is_fetched_again(
         docker("rmi", "-f", docker("images", "-q", name).strip())
 
 
+@pytest.mark.medium
 async def test_container_whose_layer_list_was_lost_in_a_power_cut_is_replaced(subject: DockerSubject) -> None:
     if docker("info", "--format", "{{.Driver}}").strip() != "overlay2" or os.geteuid() != 0:
         pytest.skip("needs root and the overlay2 driver")

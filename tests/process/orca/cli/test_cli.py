@@ -24,6 +24,8 @@ from tests.support.node.api.raw import serving
 from tests.support.orca.commands.views import allocation_view, service
 from tests.support.paths import ROOT
 
+pytestmark = pytest.mark.long
+
 
 class Story(FakeControl):
     """A node that shows `views`; a deploy makes it show the next of `scenes`, one every change."""

@@ -12,6 +12,8 @@ from tests.support.daemon import running_node
 from tests.support.images import ensure_image
 from tests.support.other_systems import simulate
 
+pytestmark = pytest.mark.long
+
 
 def run_on(system, directory, script, **variables):
     environ = {

@@ -10,6 +10,8 @@ import pytest
 from tests.support.daemon import running_node
 from tests.support.paths import ROOT
 
+pytestmark = pytest.mark.long
+
 
 def imported_by(*args: str) -> set[str]:
     """Modules that `python -m orca ARGS` imports."""

@@ -170,11 +170,13 @@ def check_seed(seed, has_witness=False):
             check_loss(world, lost, newest)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("seed", range(SEEDS))
 def test_project_is_protected_after_the_named_fixes_and_then_survives_every_loss(seed):
     check_seed(seed)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("seed", range(SEEDS // 2))
 def test_the_same_holds_with_a_witness(seed):
     check_seed(seed, has_witness=True)

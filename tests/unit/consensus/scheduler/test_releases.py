@@ -172,6 +172,7 @@ def test_follower_waits_for_every_migration(bad):
     assert project.releases("web worker api") == "11-"
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("seed", range(40))
 def test_no_combination_of_images_migrations_and_dependencies_waits_for_itself(seed):
     project, names = Project.running(), "abcdef"

@@ -92,6 +92,7 @@ def check_agreement(world):
             assert f"shop/{named[1]}" in down[named[2]], f"doctor misses an outage: {gap}"
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("seed", range(SEEDS))
 def test_status_and_doctor_name_the_same_outages(seed):
     check_agreement(random_world(random.Random(seed)))

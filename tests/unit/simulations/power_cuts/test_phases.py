@@ -104,7 +104,7 @@ async def keep_an_earlier_snapshot(keeper, _taker):
     return keeper._store.record.history.snapshots[0]
 
 
-def bug(name, patch, case, check, length=pytest.mark.medium):
+def bug(name, patch, case, check, length=pytest.mark.long):
     return pytest.param(patch, case, check, id=name, marks=length)
 
 
@@ -123,7 +123,6 @@ BUGS = [
         (Member, "_confirm_own", do_nothing),
         (Update, True, UpdatePhase.RETURNING, Victim.OWNER, "start", "late"),
         "whole: old code has new data",
-        pytest.mark.long,
     ),
     bug(
         "update_forgets_a_database_that_restarts_as_the_gate_shuts",

@@ -13,7 +13,7 @@ from tests.support.local_cluster import running_cluster
 from tests.support.paths import ROOT
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.model
+pytestmark = [pytest.mark.model, pytest.mark.long]
 DIES_IN_A_BATCH = """
 import llama_cpp, signal
 decode = llama_cpp.llama_decode

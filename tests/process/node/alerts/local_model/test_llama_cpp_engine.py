@@ -18,7 +18,7 @@ from orca.errors import NotAvailableError
 from orca.weights.gguf_conversion import convert
 from tests.support.llama_model import TinyModel
 
-pytestmark = pytest.mark.model
+pytestmark = [pytest.mark.model, pytest.mark.long]
 PATIENCE_S = 240.0
 FREE_TEXT = Completion(prefix="some instructions " * 10, prompt="go", grammar="root ::= [a-z]{12}", tokens_max=20)
 DIES_IN_SECOND_BATCH = """

@@ -7,6 +7,8 @@ import pytest
 from tests.process.node.runtime.wasm.guests import WasmSubject
 from tests.support.contracts.runtime import RuntimeContract
 
+pytestmark = pytest.mark.long
+
 
 class TestWasmRuntime(RuntimeContract):
     @pytest.fixture

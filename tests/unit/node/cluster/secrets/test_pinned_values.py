@@ -293,6 +293,7 @@ async def test_upgrade_replaces_no_replica_and_protects_older_revisions():
     assert [one.id for one in site.copies()] == [old]
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("seed", range(20))
 async def test_replica_keeps_the_value_it_started_with_through_random_changes(seed):
     site, rng, started = Site.running(), random.Random(seed), {}
