@@ -333,7 +333,7 @@ def error_classes() -> dict[str, type[OrcaError]]:
     pending: list[type[OrcaError]] = [OrcaError]
     while pending:
         for child in pending.pop().__subclasses__():
-            found[child.code] = child
+            found.setdefault(child.code, child)  # a subclass may inherit the code of its parent
             pending.append(child)
     return found
 
