@@ -136,3 +136,9 @@ def test_restored_founder_does_not_outrank_the_group_that_has_grown_since(voters
     effects = bench.step(OutlineLearned(node=C, epoch=0, outline=other))
     assert (Contradicted(node=C) in effects) is is_contradiction
     assert bench.machine.contradicted_by == (C if is_contradiction else None)
+
+
+def test_log_cannot_lead_a_follower_that_has_more_of_its_own_term():
+    """Only this leader wrote those entries, so it has lost them."""
+    assert not outline_of("1 1a", commit=1).can_lead(outline_of("1 1a 1b", commit=1))
+    assert outline_of("1 1a 2", commit=1).can_lead(outline_of("1 1a 1b 1c", commit=1))

@@ -5,6 +5,7 @@ from consensus.raft.messages import InstallSnapshot
 from consensus.raft.snapshot_transfer import PartialSnapshot, SnapshotTransfer
 from orca.model.ids import Term
 from tests.support.contracts.log_store import snapshot_at
+from tests.unit.consensus.raft.machine_harness import B, Bench, sent
 
 SNAPSHOT = snapshot_at(40, 2, b"0123456789")
 
@@ -90,3 +91,13 @@ def test_chunk_older_than_an_acknowledged_heartbeat_is_resent() -> None:
     waiting = [transfer.is_waiting]
     transfer.on_heartbeat_reply(4)
     assert [*waiting, transfer.is_waiting] == [True, False]
+
+
+def test_follower_keeps_its_log_and_asks_again_for_a_corrupt_snapshot():
+    bench = Bench(1, 1, term=3)
+    effects = bench.hear(B, piece(0, b"01234x6789"))
+    assert (bench.machine.outline.last_index, bench.machine.commit_index) == (2, 0)
+    assert [message.next_offset for message in sent(effects)] == [0]
+
+    bench.hear(B, piece(0, SNAPSHOT.payload))
+    assert bench.machine.commit_index == 40

@@ -3,6 +3,7 @@
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from consensus.scheduler.failover.volumes import failover_projects
 from consensus.state.commands import ConfirmVolume, RemoveService, ReportMissingVolume
@@ -10,6 +11,7 @@ from consensus.state.commands.failover import RecordSetAside
 from consensus.state.commands.volume_transfers import RemoveVolume
 from consensus.state.records.failover import EMPTIED, UNATTACHED
 from consensus.state.records.volume_transfers import Cleanup, LeftoverRecord, VolumeRef
+from consensus.state.records.volumes import VolumeLocation
 from node.app_data.backups.restore_target import check_pooled_target
 from node.app_data.pool.volume_changes import check_separate
 from orca.errors import ConflictError
@@ -156,3 +158,15 @@ def test_backup_is_restored_only_into_the_live_data():
         check_pooled_target(world.state, "shop/data", owner, "docker:engine inode=12 birth_ns=9")
     with pytest.raises(ConflictError, match="not its owner"):
         check_pooled_target(world.state, "shop/data", standby, MOUNTED)
+
+
+def test_volume_whose_data_is_lost_does_not_enter_the_pool():
+    """The pool would get an empty one, and protect that."""
+    world = FailoverWorld.running(app(failover=None))
+    (home,) = world.state.volumes["shop/data"].homes
+    lost = VolumeLocation(node=home.node, node_name="a", lost_at_ms=1)
+    world.state.volumes["shop/data"] = replace(world.state.volumes["shop/data"], locations=(lost,))
+    assert not world.put(app()).error
+
+    project = failover_projects(world.state)["shop"]
+    assert [project.obstacle(volume) for volume in project.wanted.values()] == ["its data is lost"]

@@ -7,7 +7,9 @@ from msgspec.structs import replace
 
 from consensus.state.apply import apply
 from consensus.state.commands import ClaimBackup, PutChannel, PutServices, SpecEntry
+from consensus.state.commands.backups import SetBackupRepository
 from consensus.state.commands.public_address import PutFloatingIp, PutZone
+from consensus.state.records.backup_repository import RepositorySettings
 from consensus.state.records.services import JobResult
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
 from node.app_data.backups.repository.read_only import ReadOnlyRestic
@@ -116,3 +118,9 @@ def test_drill_is_not_saved_in_the_context_of_its_original():
     for first in (NodeState(), NodeState(cluster="c-1", node="n-drill")):
         with pytest.raises(ConflictError, match="a drill needs its own"):
             _check_drill_context("production", saved, first)
+
+
+def test_drill_schedules_no_backups_into_the_repository_of_its_original():
+    state, index = drill_of(with_secret())
+    command = SetBackupRepository(request_id="set", runner=KEYS.node, settings=RepositorySettings(url="/r"), **STAMP)
+    assert "makes no backups" in apply(state, index, command).message

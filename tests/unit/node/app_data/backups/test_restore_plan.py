@@ -184,3 +184,14 @@ def test_volumes_of_a_pool_are_backed_up_together_after_its_postgres():
     record = RepositoryRecord(settings=RepositorySettings(url="/r"), since_ms=1, runner="n-a", status=status)
     state.backups = BackupsRecord(repository=record)
     assert grouped() == [["tables", "files", "rows"]]
+
+
+def test_late_report_does_not_reopen_a_restore_that_has_ended():
+    """Its volumes would be overwritten again, although their services have run since."""
+    world = running(make_spec())
+    runner = world.nodes[0].id
+    record = RepositoryRecord(settings=RepositorySettings(url="/r"), since_ms=1, runner=runner)
+    world.state.backups = BackupsRecord(repository=record)
+    report = RecordRestoreProgress(at_ms=1, since_ms=1, runner=runner, progress=RestoreProgress())
+    assert "has ended" in world.apply(report).message
+    assert world.state.backups.repository == record

@@ -12,7 +12,8 @@ import pytest
 import trio
 
 from consensus.state.commands import AdmitNode, ChangeSettings, ConfirmVolume, RaiseSchema
-from consensus.state.commands.volume_transfers import RemoveVolume
+from consensus.state.commands.base import SCHEMA
+from consensus.state.commands.volume_transfers import MoveVolume, RemoveVolume
 from node.runtime.wasm.volume_backup import WasmVolumeData
 from orca.backups.archive import read_backup
 from orca.backups.recovery_key import make_recovery_key
@@ -264,3 +265,21 @@ async def test_restore_holds_its_volume_exclusively(tmp_path: Path) -> None:
         await world.volumes.restores.wait_for(make_spec("db", mounts=(MountSpec(target="/data", source="data"),)))
         assert not list(world.data.iterdir())
     await world.save()
+
+
+async def test_volume_is_not_restored_while_it_is_being_moved(tmp_path: Path) -> None:
+    world = Kept(tmp_path, "a", "b")
+    world.state.schema = SCHEMA
+    world.use_key()
+    await world.save()
+    world.put(make_spec("db", mounts=(MountSpec(target="/data", source="data"),)))
+    world.settle()
+    world.stop_db()
+    assert not world.apply(
+        MoveVolume(**world._stamp(), volume="default/data", move="m", source="n-a", target="n-b")
+    ).error
+
+    (world.data / "later").write_text("not in the backup")
+    with pytest.raises(ConflictError, match="is being moved"):
+        await world.restore(overwrite=True)
+    assert (world.data / "later").exists()

@@ -13,6 +13,7 @@ from node.app_data.replication.journal_file import JournalFile
 from node.app_data.replication.lane import Round
 from node.app_data.replication.messages import Increment, Inventory, Offer, Standing, standing_of
 from node.app_data.replication.shipping import ASK_OTHERS_AFTER_S, HEARTBEAT_S, Shipping
+from node.store.raft_log_records import encode_record
 from orca.errors import ConflictError
 from orca.model.failover.reports import CopyFault, SnapshotId
 from tests.unit.consensus.failover.groups import EPOCH, group, snapshots
@@ -289,3 +290,9 @@ def test_rounds_that_find_no_change_are_neither_limited_nor_gathered(shipping):
 )
 def test_only_a_serving_owner_adopts_a_snapshot_that_its_record_lacks(record, found, newest):
     assert record.with_found(found).newest == snapshot(newest)
+
+
+def test_journal_with_a_record_of_a_later_release_is_not_read_as_if_it_ended_there(tmp_path):
+    (tmp_path / NAME).write_bytes(encode_record(b"g1", 0, 99, b"\x90"))
+    with pytest.raises(ConflictError, match="from a later release"):
+        JournalFile(tmp_path / NAME, "g1").read()

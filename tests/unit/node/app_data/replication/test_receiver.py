@@ -88,3 +88,22 @@ async def test_standby_whose_journal_has_lost_confirmed_writes_cannot_be_elected
     await restarted.check_intact()
     report = restarted.journal.report(store.record.report("mount-b"), store.record)
     assert (report.fault, report.final) == (CopyFault.DAMAGED, None)
+
+
+async def test_standby_does_not_vouch_for_a_snapshot_that_it_lacks(tmp_path):
+    offer, stream = replace(OFFER, increments=(), may_journal=False, is_comparison=True), OwnerStream()
+    with pytest.raises(ConflictError, match="no longer has the snapshot"):
+        await Receiver(Store(tmp_path), lambda: None).serve(offer, stream)
+    assert stream.responses == []
+
+
+@pytest.mark.parametrize(
+    "changes",
+    [{"damage": "a file was changed"}, {"snapshots": snapshots(0)}, {"group": group(epoch=EPOCH + 1)}],
+    ids=["damaged", "gap", "later epoch"],
+)
+async def test_journal_is_replayed_only_onto_the_intact_snapshot_that_it_continues(tmp_path, changes):
+    store = Store(tmp_path)
+    store.record = replace(store.record, **changes)
+    with pytest.raises(ConflictError, match="does not continue"):
+        await Receiver(store, lambda: None)._replay((WRITE,))

@@ -5,6 +5,7 @@ import pytest
 from consensus.state.commands import ReserveVolumes
 from node.app_data.volumes.external_volume_planner import plan_links, survey_keys, without_exact_names
 from node.runtime.bind_source_inspection import PathInfo, PathKind
+from orca.errors import ForbiddenError
 from orca.model.spec.mount_options import MountOptions
 from orca.model.spec.service import MountSpec, PlacementSpec, template_of
 from tests.support.consensus.desired_state import make_spec
@@ -66,3 +67,9 @@ def test_data_on_a_node_that_does_not_respond_is_not_replaced_by_a_new_volume():
     (home,) = cluster.where()
     findings = {node: dict.fromkeys(survey_keys([spec]), PathInfo()) for node in cluster.state.nodes if node != home}
     assert not plan_links(cluster.state, cluster.fleet(), [spec], findings, "n-b", is_confined=False).reservations
+
+
+def test_limited_token_cannot_link_an_external_volume():
+    cluster = Cluster.running()
+    with pytest.raises(ForbiddenError, match="may belong to another project"):
+        plan_links(cluster.state, cluster.fleet(), [spec_with(EXTERNAL)], {}, "n-b", is_confined=True)

@@ -1,6 +1,7 @@
 """A replica starts only on the directory that its node recorded."""
 
 import shutil
+from types import SimpleNamespace
 
 import pytest
 from msgspec.structs import replace
@@ -133,3 +134,42 @@ async def test_replica_does_not_start_on_an_emptied_volume_whose_standby_has_the
     (database.directory / "rows").unlink()
     with pytest.raises(NotAvailableError):
         await database.start()
+
+
+def engine_with(*, writers=None, compose_writers=None):
+    """Return an engine whose containers write to every volume. They map to their nodes, or to Compose's services."""
+
+    async def find_writers(_project, _source):
+        return writers or {}
+
+    async def find_compose_writers(_name):
+        return compose_writers or {}
+
+    return SimpleNamespace(writers=find_writers, compose_writers=find_compose_writers)
+
+
+@pytest.mark.parametrize(
+    ("engine", "reason"),
+    [
+        (engine_with(writers={"old": "n-removed"}), "a container of a removed node still writes"),
+        (engine_with(compose_writers={"old": "web"}), "of Docker Compose still writes"),
+    ],
+    ids=["removed node", "compose"],
+)
+async def test_replica_does_not_start_beside_a_writer_that_orca_no_longer_manages(tmp_path, engine, reason):
+    database = await Database.started(tmp_path, "named")
+    cluster = database.cluster
+    cluster.state.volumes["default/data"] = replace(cluster.state.volumes["default/data"], engine_name="shop_data")
+    database.mounts = Mounts(cluster, cluster, {}, engine, tmp_path, None, None)
+    with pytest.raises(NotAvailableError, match=f"{reason}.*`docker stop old`"):
+        await database.start()
+
+
+async def test_missing_directory_is_not_created_unless_the_deploy_has_checked_every_node(tmp_path):
+    spec = make_spec(mounts=(bind(str(tmp_path / "data")),))
+    cluster = Cluster.running(spec)
+    mounts = Mounts(cluster, cluster, {}, None, tmp_path / "node/files", None, None)
+    (tmp_path / "node").mkdir()
+    with pytest.raises(NotAvailableError, match="does not exist on this node"):
+        await mounts.prepare(cluster.copies("default/web")[0], spec)
+    assert not (tmp_path / "data").exists()
