@@ -120,3 +120,12 @@ async def test_disconnected_client_frees_its_queue_slot() -> None:
         assert (await first.finish()).startswith(b"HTTP/1.1 200 ")
         assert (await (await ask(port)).finish()).startswith(b"HTTP/1.1 200 ")
         await until_in_flight(listener, 0)
+
+
+async def test_rejected_head_request_gets_no_body() -> None:
+    async with listening(Gate(), Limits(waiting_max=0)) as (_, port):
+        stream = await trio.open_tcp_stream("127.0.0.1", port)
+        await stream.send_all(b"HEAD / HTTP/1.1\r\nhost: t\r\n\r\n")
+        response = await Asked(stream).finish()
+    assert response.startswith(b"HTTP/1.1 503 ")
+    assert response.endswith(b"\r\n\r\n")
