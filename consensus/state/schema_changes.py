@@ -61,6 +61,7 @@ class SchemaChange:
     UNDO_MARKS: Final = 8  # a restore records whether it undoes another
     TOKEN_SUBJECTS: Final = 8  # the audit log names an API token, and not only its ID
 
+    DATA_PATHS: Final = 9  # a well-known server gets a volume, into which every node moves its data
     LOG_SECRETS: Final = 9  # every member finds secrets in the logs of a worker
     BUNDLE_LABELS: Final = 9  # every node watches the single writable files of its replicas, and reports a write
     KEPT_CONTAINERS: Final = 9  # a service records its stopped containers, and every node keeps them

@@ -9,6 +9,8 @@ from collections.abc import Collection, Iterator, Sequence
 from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
+from consensus.state.schema_changes import SchemaChange
+from orca.model.apps.data_paths import data_path_of, with_data_path
 from orca.model.apps.write_settings import write_setting_of
 from orca.model.ids import ProjectName, ServiceId, display_name, service_id
 from orca.model.images.pins import pin_of, with_pin
@@ -23,6 +25,7 @@ from orca.model.ingress.published_ports import (
 )
 from orca.model.nodes.facts import NodeFacts
 from orca.model.spec.service import RuntimeKind, ServiceSpec
+from orca.model.volumes.storage import image_volume_paths
 
 
 def with_relayed_ports(
@@ -70,6 +73,14 @@ def _relays_on_loopback(state: ClusterState, spec: ServiceSpec, number: int, *, 
     is_same = (before.ports, before.failover, before.updates) == (spec.ports, spec.failover, spec.updates)
     is_undisturbed = is_same and wants_relay(before, number) and not record.is_stopped
     return is_possible and not is_undisturbed
+
+
+def with_server_volume(state: ClusterState, spec: ServiceSpec) -> ServiceSpec:
+    """Give a well-known server a volume for its data, if neither its file nor its image does."""
+    if state.schema < SchemaChange.DATA_PATHS:
+        return spec
+    record = state.services.get(spec.id)
+    return with_data_path(spec, None if record is None else record.spec)
 
 
 def with_append_only_setting(state: ClusterState, spec: ServiceSpec, source: ProjectName | None) -> ServiceSpec:
@@ -132,6 +143,9 @@ def adaptation_notes(state: ClusterState, specs: Sequence[ServiceSpec]) -> Itera
         if returned := relayed_before.intersection(published).difference(spec.relayed_ports):
             ports = describe_ports(returned)
             yield f"{name} is reached at {ports} only on its own node"
+
+        if record is not None and (path := data_path_of(spec)) and path not in image_volume_paths(before):
+            yield f"{name} gets a volume for {path}, so it stays on its node unless its project fails over"
 
         setting = write_setting_of(spec)
         if setting is not None and spec.has_append_only_file and not before.has_append_only_file:

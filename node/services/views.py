@@ -26,6 +26,7 @@ from orca.model.replicas.allocation import Allocation, AllocationStatus, Desired
 from orca.model.services.locks_and_leases import LeaseView
 from orca.model.services.views import AllocationView, NodeView, RolloutState, RolloutView, ServiceView
 from orca.model.spec.service import ServiceSpec, WasmModule
+from orca.model.volumes.storage import image_volume_paths
 
 Statuses = Mapping[AllocationId, AllocationStatus]
 
@@ -132,7 +133,7 @@ def service_view(
         runtime=spec.runtime,
         workload=workload_name(spec),
         image_digest=pin_of(spec).digest,
-        image_volumes=pin_of(spec).volumes,
+        image_volumes=image_volume_paths(spec),
         revision=record.current.revision,
         replicas=expected_replicas(state, record, in_order, alive or {}),
         ready=ready,

@@ -5,6 +5,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from consensus.state.queries.services.host_ties import uses_engine_socket
+from orca.model.apps.data_paths import with_data_path
 from orca.model.apps.redis_server import can_get_append_only_file, is_dragonfly, replies_from_memory
 from orca.model.apps.tested_apps import known_app
 from orca.model.apps.write_settings import MOSQUITTO, write_setting_of
@@ -16,7 +17,7 @@ from orca.model.replicas.replication import replicates_itself
 from orca.model.spec.connectivity import definition_of, is_isolated, network_of
 from orca.model.spec.job_derivation import is_run
 from orca.model.spec.service import ContainerImage, PortSpec, RuntimeKind, ServiceSpec
-from orca.model.volumes.storage import local_volumes
+from orca.model.volumes.storage import pinned_volumes
 
 TURN_ON: Final = "remove `failover: false` from the service"
 DEPLOY_AGAIN: Final = "deploy again"
@@ -39,10 +40,13 @@ def service_gaps(spec: ServiceSpec) -> Iterator[ProtectionGap]:
             problem=f"containers that {spec.name} starts through the Docker socket do not fail over",
             fix="declare them as services, and remove the socket's mount",
         )
-    if any(not volume.mount.read_only for volume in local_volumes(spec)):
+
+    # A server that an earlier release deployed may lack the volume that its next deploy gives it.
+    with_volume = with_data_path(spec)
+    if pinned_volumes(with_volume):
         if not spec.fails_over:
             yield ProtectionGap(kind=GapKind.VOLUME, problem=f"{spec.name} has opted out of failover", fix=TURN_ON)
-        elif fix := memory_fix(spec):
+        elif fix := memory_fix(with_volume):
             problem = f"{spec.name} can acknowledge writes that are only in its memory"
             yield ProtectionGap(kind=GapKind.MEMORY, problem=problem, fix=fix)
 

@@ -12,10 +12,10 @@ from msgspec.structs import replace
 from consensus.scheduler.job_results import recorded_results
 from consensus.scheduler.reconciliation.rollout_pacing import is_probed
 from consensus.state.cluster import ClusterState, ServiceRecord
-from orca.model.images.pins import pin_of
 from orca.model.references.mentions import dependencies_of
 from orca.model.replicas.allocation import Phase
 from orca.model.spec.service import DependencyCondition, MountKind, ServiceSpec
+from orca.model.volumes.storage import image_volume_paths
 
 SERVED_MS_MIN: Final = 10_000
 
@@ -57,4 +57,4 @@ def _looks_like_a_store(spec: ServiceSpec, siblings: Sequence[ServiceSpec]) -> b
     shared = {mount.source for other in siblings for mount in other.mounts}
     if any(mount.source in shared for mount in spec.mounts) or dependencies_of(spec, siblings, (), ()):
         return False
-    return bool(spec.ports or pin_of(spec).volumes) or any(mount.kind is MountKind.VOLUME for mount in spec.mounts)
+    return bool(spec.ports or image_volume_paths(spec)) or any(mount.kind is MountKind.VOLUME for mount in spec.mounts)

@@ -34,7 +34,12 @@ from node.services.previews.data import RemotePlan, with_data
 from node.services.previews.preparation import PreparedDeploy, prepare_deploy
 from node.services.restores.undone_warnings import undone_by_deploy
 from node.services.settings_files import choose_mounts
-from node.services.spec_adaptation import with_append_only_setting, with_relayed_ports, with_stored_marks
+from node.services.spec_adaptation import (
+    with_append_only_setting,
+    with_relayed_ports,
+    with_server_volume,
+    with_stored_marks,
+)
 from node.services.updates.beginning import check_rehearsal
 from node.workloads.images.deploy_pinning import Deployer
 from node.workloads.images.setup import ImageService
@@ -200,7 +205,8 @@ class DeployPlanner:
     def _with_write_protection(self, request: DeployRequest) -> DeployRequest:
         """Call this once the images are pinned, because the volume of a Redis may be one that its image declares."""
         source = None if request.copy is None else request.copy.source
-        specs = (with_append_only_setting(self.replica.state, spec, source) for spec in request.specs)
+        specs = (with_server_volume(self.replica.state, spec) for spec in request.specs)
+        specs = (with_append_only_setting(self.replica.state, spec, source) for spec in specs)
         return replace(request, specs=tuple(with_stored_marks(self.replica.state, spec) for spec in specs))
 
     async def _network_warnings(self, specs: Sequence[ServiceSpec]) -> list[str]:

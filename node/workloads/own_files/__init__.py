@@ -8,5 +8,7 @@
    container is never copied, so a replica that starts while its predecessor runs begins from the image.
 3. A layer that no successor has taken is set aside (`policy`).
 
+A deploy passes no layer on, except for the data of a server that it gives a volume (`server_data`).
+
 A takeover cannot wait for a failed node, so `search` reports the files that it would lose.
 """

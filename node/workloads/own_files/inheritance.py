@@ -9,7 +9,7 @@ from typing import Final
 import trio
 
 from consensus.state.cluster import ClusterState
-from consensus.state.queries.services.succession import keeps_files
+from consensus.state.queries.services.succession import is_same_container, keeps_files
 from node.feature import NodeContext
 from node.mesh.rpc import ask_all
 from node.runtime.docker import DockerRuntime
@@ -17,9 +17,11 @@ from node.runtime.sqlite_log import LOG_SUFFIXES
 from node.workloads.own_files import layers
 from node.workloads.own_files.policy import SavedLayer, nodes_to_ask, restored_targets, starts_beside_predecessor
 from node.workloads.own_files.saved_layers import SavedLayers
+from node.workloads.own_files.server_data import has_server_data, move_into_volume
 from node.workloads.own_files.transfer import Offer, Transfer
 from orca.errors import NodeUnreachableError, NotAvailableError, OrcaError
 from orca.host import safe_paths
+from orca.model.apps.data_paths import data_path_of
 from orca.model.events import EventKind, Severity
 from orca.model.ids import AllocationId, NodeId, display_name
 from orca.model.replicas.allocation import Allocation, DesiredStatus
@@ -105,21 +107,31 @@ class Inheritance:
             return
         node, saved = found
         layer = (await self._docker.own_files(replica.id)).layer
-        if layer is not None and not await layers.is_inherited(layer):
+        has_inherited = layer is not None and await layers.is_inherited(layer)
+        if not has_inherited and (layer is not None or data_path_of(self._state().spec_of(replica))):
             await self._transfer.fetch(node, saved)
             await self._install(saved, replica)
 
     async def _install(self, saved: SavedLayer, replica: Allocation) -> None:
+        if (placed := self._state().allocations.get(replica.id)) is None:
+            return
+        spec = self._state().spec_of(placed)
         own_files = await self._docker.own_files(replica.id)
-        if own_files.layer is None or own_files.is_running:
+        if own_files.is_running:
             return
         files = self._layers.files_of(saved.replica.id)
         async with self._layers.lock(saved.replica.id):
             if saved.replica.id not in self._layers.by_replica:
                 raise NotAvailableError("another replica has just taken them")
-            for target in restored_targets(self._state(), saved.replica):
-                await trio.to_thread.run_sync(retire_logs, files, target)
-            await layers.replace_layer(own_files.layer, files)
+            is_for_volume = await has_server_data(saved, files, spec)
+            if not is_for_volume and own_files.layer is None:
+                return
+            if is_for_volume:
+                await move_into_volume(saved, files, spec, self._docker, replica.id)
+            if own_files.layer is not None and not saved.is_archive and is_same_container(spec, saved.replica, replica):
+                for target in restored_targets(self._state(), saved.replica):
+                    await trio.to_thread.run_sync(retire_logs, files, target)
+                await layers.replace_layer(own_files.layer, files)
             await self._layers.delete(saved.replica.id)
 
     async def _find_newest(self, replica: Allocation) -> tuple[NodeId, SavedLayer] | None:

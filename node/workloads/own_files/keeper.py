@@ -3,6 +3,7 @@
 from collections.abc import Callable, Collection
 from contextlib import suppress
 from datetime import UTC, date, datetime, timedelta
+from functools import partial
 from typing import Final
 
 import structlog
@@ -19,12 +20,15 @@ from node.workloads.own_files.inheritance import Inheritance
 from node.workloads.own_files.policy import Fate, SavedLayer, fate_of, replaced_when_away, runs_containers
 from node.workloads.own_files.saved_layers import SavedLayers
 from node.workloads.own_files.search import survey
+from node.workloads.own_files.server_data import has_server_data, lacks_volume, write_archive
 from node.workloads.own_files.transfer import Transfer, describe_container
-from orca.errors import InstanceNotFoundError, OrcaError, RuntimeFailedError
+from orca.errors import InstanceNotFoundError, NotFoundError, OrcaError, RuntimeFailedError
+from orca.model.apps.data_paths import data_path_of
 from orca.model.events import EventKind, Severity
 from orca.model.ids import AllocationId, NodeId, display_name, split_service_id
 from orca.model.replicas.allocation import Allocation
 from orca.model.replicas.own_files import SET_ASIDE_DAYS
+from orca.model.spec.service import ServiceSpec
 
 _log = structlog.get_logger("orca.reconciler")
 _SWEEP_S: Final = 5.0
@@ -74,12 +78,18 @@ class FileKeeper:
         replica = self._state().allocations.get(allocation) or await describe_container(
             self._docker, allocation, self._context.identity.node
         )
-        if not may_have_successor(self._state(), replica):
+        record = self._state().services.get(replica.service)
+        is_wanted = may_have_successor(self._state(), replica)
+        if record is None or not (is_wanted or data_path_of(record.spec)):
             return
         own_files = await self._docker.own_files(allocation)
+        if not (is_wanted or lacks_volume(own_files, record.spec)):
+            return
         if own_files.is_running:
             await self._docker.stop(allocation, 0)
         layer = own_files.layer
+        if layer is None and own_files.has_run and lacks_volume(own_files, record.spec):
+            await self._save_archive(replica, record.spec)
         if layer is None or not (own_files.has_run or await layers.is_inherited(layer)):
             return
         if not list(await trio.Path(layer).iterdir()):
@@ -90,6 +100,13 @@ class FileKeeper:
         with trio.CancelScope(shield=True):
             async with self._layers.lock(allocation):
                 await self._layers.save(saved, layer)
+
+    async def _save_archive(self, replica: Allocation, spec: ServiceSpec) -> None:
+        saved = SavedLayer(replica=replica, left_at_ms=self._context.clock.wall(), has_data=True, is_archive=True)
+        with trio.CancelScope(shield=True), suppress(NotFoundError):
+            async with self._layers.lock(replica.id):
+                if replica.id not in self._layers.by_replica:  # an earlier attempt may have outlasted its deadline
+                    await self._layers.fill(saved, partial(write_archive, self._docker, replica.id, spec))
 
     async def _describe(self, replica: Allocation, own_files: OwnFiles, *, is_copy: bool = False) -> SavedLayer:
         record = self._state().services.get(replica.service)
@@ -129,9 +146,11 @@ class FileKeeper:
         async with self._layers.lock(replica.id):
             if self._layers.by_replica.get(replica.id) is not saved:
                 return
-            fate = fate_of(
-                saved, self._state(), context.observed.statuses, context.observed.nodes, context.clock.wall()
-            )
+            record = self._state().services.get(replica.service)
+            files = self._layers.files_of(replica.id)
+            is_for_volume = record is not None and await has_server_data(saved, files, record.spec)
+            statuses, alive = context.observed.statuses, context.observed.nodes
+            fate = fate_of(saved, self._state(), statuses, alive, context.clock.wall(), is_for_volume=is_for_volume)
             if fate is Fate.KEEP:
                 return
             if fate is Fate.DELETE:

@@ -2,7 +2,7 @@
 
 import enum
 import re
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Final
 
 import msgspec
@@ -13,15 +13,18 @@ from consensus.state.cluster import ClusterState
 from consensus.state.queries.services.succession import (
     former_nodes,
     is_same_container,
+    is_same_position,
+    is_slot_wanted,
     may_have_successor,
     predecessors,
 )
+from orca.model.apps.data_paths import data_path_of
 from orca.model.ids import AllocationId, NodeId
 from orca.model.nodes.facts import NodeFacts
 from orca.model.replicas.allocation import Allocation, AllocationStatus, DesiredStatus, Phase
 from orca.model.restores.views import RestorePhase
 from orca.model.spec.rollout import UpdateOrder
-from orca.model.spec.service import RuntimeKind
+from orca.model.spec.service import RuntimeKind, ServiceSpec
 from orca.model.units import WallMs
 from orca.model.volumes.storage import local_volumes, written_volumes
 
@@ -45,6 +48,8 @@ class SavedLayer(msgspec.Struct, frozen=True, kw_only=True):
     is_movable: bool = True
     is_copy: bool = msgspec.field(default=False, name="is_live")
     is_taken: bool = False
+    is_archive: bool = False
+    """Whether it has only the engine's archive of a server's data, as the layer was out of reach; see `server_data`."""
 
     def __post_init__(self) -> None:
         if not re.fullmatch(r"[\w-]+", self.replica.id):  # it comes from another node, and names a directory
@@ -101,7 +106,8 @@ def may_read(state: ClusterState, node: NodeId, replica: Allocation) -> bool:
     if record is None:
         return False
     replicas_there = (other for other in state.allocations_of(replica.service) if other.node == node)
-    return any(is_same_container(record.spec, replica, other) for other in replicas_there)
+    succeeds = is_same_position if data_path_of(record.spec) else is_same_container
+    return any(succeeds(record.spec, replica, other) for other in replicas_there)
 
 
 def may_supply(state: ClusterState, node: NodeId, replica: Allocation) -> bool:
@@ -148,12 +154,18 @@ def runs_containers(facts: NodeFacts) -> bool:
 
 
 def fate_of(
-    saved: SavedLayer, state: ClusterState, statuses: Statuses, alive: Mapping[NodeId, NodeFacts], now_ms: WallMs
+    saved: SavedLayer,
+    state: ClusterState,
+    statuses: Statuses,
+    alive: Mapping[NodeId, NodeFacts],
+    now_ms: WallMs,
+    *,
+    is_for_volume: bool = False,
 ) -> Fate:
-    """Return what to do with a saved layer now."""
-    if not may_have_successor(state, saved.replica):
+    """Return what to do with a saved layer now. It `is_for_volume` if it has a server's data; see `server_data`."""
+    if not (may_have_successor(state, saved.replica) or (is_for_volume and is_slot_wanted(state, saved.replica))):
         return Fate.DELETE  # a deploy or a removal, in which Compose deletes the container too
-    if not _is_superseded(saved, state, statuses, alive):
+    if not _is_superseded(saved, state, statuses, alive, is_same_position if is_for_volume else is_same_container):
         return Fate.KEEP
     if saved.is_taken:
         return Fate.KEEP if now_ms < saved.left_at_ms + TAKEN_KEPT_MS else Fate.DELETE
@@ -167,7 +179,11 @@ def fate_of(
 
 
 def _is_superseded(
-    saved: SavedLayer, state: ClusterState, statuses: Statuses, alive: Mapping[NodeId, NodeFacts]
+    saved: SavedLayer,
+    state: ClusterState,
+    statuses: Statuses,
+    alive: Mapping[NodeId, NodeFacts],
+    succeeds: Callable[[ServiceSpec, Allocation, Allocation], bool],
 ) -> bool:
     """Return whether a later run of the container has begun, with or without the layer."""
     spec = state.services[saved.replica.service].spec
@@ -175,7 +191,7 @@ def _is_superseded(
         status = statuses.get(replica.id)
         if status is None or status.phase is not Phase.RUNNING or replica.node not in alive:
             continue
-        if replica.desired is not DesiredStatus.RUNNING or not is_same_container(spec, saved.replica, replica):
+        if replica.desired is not DesiredStatus.RUNNING or not succeeds(spec, saved.replica, replica):
             continue
         is_other_placement = (replica.id, replica.created_at_ms) != (saved.replica.id, saved.replica.created_at_ms)
         if is_other_placement or (status.started_at_ms or 0) > saved.left_at_ms:

@@ -3,9 +3,10 @@
 Each has a directory, named after its replica, with a description and `files`. It exists once `files` does.
 """
 
-from collections.abc import AsyncIterable, Iterator
+from collections.abc import AsyncIterable, Awaitable, Callable, Iterator
 from contextlib import suppress
 from datetime import date
+from functools import partial
 from pathlib import Path
 from typing import Final
 from weakref import WeakValueDictionary
@@ -57,12 +58,16 @@ class SavedLayers:
 
     async def receive(self, saved: SavedLayer, chunks: AsyncIterable[bytes]) -> None:
         """Store the archive of a layer."""
+        await self.fill(saved, partial(layers.unpack, chunks))
+
+    async def fill(self, saved: SavedLayer, write: Callable[[Path], Awaitable[None]]) -> None:
+        """Store what `write` puts into an empty directory, or nothing if that fails."""
         await self._begin(saved)
         files = self.files_of(saved.replica.id)
         incoming = files.with_name("incoming")
         try:
             await trio.Path(incoming).mkdir()
-            await layers.unpack(chunks, incoming)
+            await write(incoming)
             if saved.has_files:  # the sender may delete its own soon
                 await layers.flush(incoming)
         except BaseException:

@@ -8,7 +8,7 @@ from typing import Final
 import msgspec
 
 from consensus.state.cluster import ClusterState
-from consensus.state.queries.services.succession import is_same_container
+from consensus.state.queries.services.succession import is_same_container, is_same_position
 from node.core.state.observed_state import ObservedTable
 from node.mesh.chunk_stream import ChunkStream
 from node.mesh.driver import Mesh
@@ -21,9 +21,12 @@ from node.workloads.own_files import layers
 from node.workloads.own_files.policy import SavedLayer, can_reach, may_read, may_supply
 from node.workloads.own_files.saved_layers import SavedLayers
 from node.workloads.own_files.search import disposable_paths
+from node.workloads.own_files.server_data import has_server_data, lacks_volume
 from orca.errors import ForbiddenError, InstanceNotFoundError, NotAvailableError
+from orca.model.apps.data_paths import data_path_of
 from orca.model.ids import AllocationId, NodeId
 from orca.model.replicas.allocation import Allocation, DesiredStatus
+from orca.model.spec.service import ServiceSpec
 from orca.model.units import WallMs
 
 _SILENCE_S: Final = 30.0
@@ -103,15 +106,26 @@ class Transfer:
             placed = self._state().allocations.get(name)
             if placed is None or placed.desired is DesiredStatus.STOPPED:
                 with suppress(InstanceNotFoundError):
-                    stopped = await describe_container(self._docker, name, self._mesh.node)
-                    if is_same_container(spec, stopped, successor):
+                    if await self._has_files_for(name, spec, successor):
                         return Offer(is_pending=True)  # the reconciler is about to remove it
 
-        own = (saved for saved in self._layers.by_replica.values() if is_same_container(spec, saved.replica, successor))
-        newest = max(own, key=lambda saved: saved.age_key, default=None)
-        if newest is None or not can_reach(newest, self._observed.nodes, self._mesh.node, successor.node):
-            return Offer()
-        return Offer(layer=newest)
+        own = [saved for saved in self._layers.by_replica.values() if is_same_position(spec, saved.replica, successor)]
+        for saved in sorted(own, key=lambda saved: saved.age_key, reverse=True):
+            if await has_server_data(saved, self._layers.files_of(saved.replica.id), spec):
+                # It goes to any node, whatever its size. But only once, or it would replace the volume's newer data.
+                return Offer() if saved.is_taken else Offer(layer=saved)
+            if is_same_container(spec, saved.replica, successor):
+                is_in_reach = can_reach(saved, self._observed.nodes, self._mesh.node, successor.node)
+                return Offer(layer=saved) if is_in_reach else Offer()
+        return Offer()
+
+    async def _has_files_for(self, container: AllocationId, spec: ServiceSpec, successor: Allocation) -> bool:
+        stopped = await describe_container(self._docker, container, self._mesh.node)
+        if is_same_container(spec, stopped, successor):
+            return True
+        if not (data_path_of(spec) and is_same_position(spec, stopped, successor)):
+            return False
+        return lacks_volume(await self._docker.own_files(container), spec)
 
     async def ask(self, node: NodeId, successor: Allocation, timeout_s: float) -> Offer:
         """Return what another node has for `successor`."""

@@ -69,7 +69,10 @@ def with_pin(spec: ServiceSpec, pin: ImagePin) -> ServiceSpec:
 
 def without_pin(spec: ServiceSpec) -> ServiceSpec:
     """Return `spec` as its author wrote it."""
-    return with_pin(spec, ImagePin())
+    if not isinstance(spec.source, ContainerImage):
+        return spec
+    source = msgspec.structs.replace(spec.source, digest="", volumes=(), origin=None, data_path="")
+    return msgspec.structs.replace(spec, source=source)
 
 
 def image_of(spec: ServiceSpec) -> str:

@@ -7,11 +7,11 @@ uses directly. Specs are compared by value.
 import enum
 import hashlib
 import math
-from typing import Any
+from typing import Annotated, Any
 
 import msgspec
 
-from orca.model.compatibility.fields import fields_of
+from orca.model.compatibility.fields import Since, fields_of
 from orca.model.failover.settings import FailoverSpec
 from orca.model.ids import DEFAULT_PROJECT, BlobDigest, NodeId, ProjectName, ServiceId, ServiceName, service_id
 from orca.model.postgres import PostgresSpec
@@ -152,8 +152,9 @@ class ContainerImage(_Value, frozen=True, tag="container"):
     a program without a SIGTERM handler stops immediately instead of after `stop_timeout_s`.
 
     The cluster fills in `digest` and `volumes` when it resolves `image`: the content identity that every replica of the
-    revision runs, and the paths that the image declares with `VOLUME`. It also fills in `origin`. The API omits all
-    three from responses and ignores them in requests.
+    revision runs, and the paths that the image declares with `VOLUME`. It also fills in `origin`, and `data_path`
+    for a well-known server that needs one more volume. The API omits all four from responses and ignores them in
+    requests.
     """
 
     image: str
@@ -176,6 +177,7 @@ class ContainerImage(_Value, frozen=True, tag="container"):
     volumes: tuple[str, ...] = ()
     origin: ImageOrigin | None = None
     options: ContainerOptions | None = None
+    data_path: Annotated[str, Since(9)] = ""
 
 
 class WasmModule(_Value, frozen=True, tag="wasm"):

@@ -101,15 +101,26 @@ def image_volume_slot(spec: ServiceSpec, slot: int) -> int:
     return 0 if spec.is_global or spec.postgres is not None else slot
 
 
+def image_volume_paths(spec: ServiceSpec) -> tuple[str, ...]:
+    """Return the image's `VOLUME` paths, and the data path of a well-known server, which counts as one."""
+    source = spec.source
+    if not isinstance(source, ContainerImage):
+        return ()
+    if source.data_path and source.data_path not in source.volumes:
+        return (*source.volumes, source.data_path)
+    return source.volumes
+
+
 def image_mounts(spec: ServiceSpec, slot: int) -> tuple[MountSpec, ...]:
     """Return mounts for the `VOLUME` paths that the spec does not cover. One-off and scheduled runs get none."""
-    if not isinstance(spec.source, ContainerImage) or not spec.source.volumes or is_run(spec) or spec.schedule:
+    paths = image_volume_paths(spec)
+    if not paths or is_run(spec) or spec.schedule:
         return ()
     slot = image_volume_slot(spec, slot)
     covered = {one.target for one in spec.mounts} | {one.target for one in spec.files}
     return tuple(
         MountSpec(target=target, source=image_volume_name(spec.name, slot, target))
-        for target in spec.source.volumes
+        for target in paths
         if target not in covered and not is_scratch_path(target)
     )
 

@@ -5,7 +5,9 @@ import shutil
 
 import pytest
 
+from tests.process.daemon import without_layers
 from tests.process.daemon.repository import Repository
+from tests.support.daemon import running_node
 from tests.support.images import WEB_IMAGE, docker, ensure_image
 from tests.support.waiting import until
 
@@ -158,3 +160,28 @@ def test_config_edit_rolls_out_and_back(node, tmp_path):
     shutil.rmtree(checkout.path / "site")
     app.cli("rollback", app.service)
     assert app.run("cat /app.conf; ls /site") == ["one", "one"]
+
+
+def check_data_moves_into_the_volume_of_a_server(node, directory):
+    """The service gets the volume when its image gets the name of one that Orca knows."""
+    app = App(node, directory, "known", image=ensure_image("orca-test-writer:1", changes=["WORKDIR /data"]))
+    app.deploy()
+    app.run("mkdir -m 700 /data/private; echo kept >/data/private/key; chown -R 70:70 /data/private; touch /other")
+
+    app.image = ensure_image("orca.test/minio/minio:1", changes=["WORKDIR /data"])
+    app.deploy()
+
+    assert app.run("cat /data/log /data/private/key") == ["start", "stop", "start", "kept"]
+    assert app.run("stat -c '%a %u' /data/private; test ! -e /other") == ["700", "70"]
+    app.cli("rollback", app.service)
+    assert app.run("cat /data/log") == ["start", "stop", "start", "stop", "start"]
+
+
+@pytest.mark.medium
+def test_data_in_a_container_moves_into_the_volume_that_its_server_gets(node, tmp_path):
+    check_data_moves_into_the_volume_of_a_server(node, tmp_path)
+
+
+def test_data_also_moves_if_the_node_cannot_reach_the_layer(tmp_path):
+    with running_node(program=without_layers.PROGRAM) as node:
+        check_data_moves_into_the_volume_of_a_server(node, tmp_path)

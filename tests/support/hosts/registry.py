@@ -23,6 +23,7 @@ PGDATA = postgres_image.PGDATA
 IMAGES = {
     "postgres:15": postgres_image.SETTINGS,
     "redis:7": {"Cmd": ["redis-server", "--protected-mode", "no"], "WorkingDir": "/data", "Volumes": {"/data": {}}},
+    "redis:8": {"Cmd": ["redis-server", "--protected-mode", "no"], "WorkingDir": "/data"},
     "nginx:stable": {"Cmd": ["nginx", "-g", "daemon off;"], "StopSignal": "SIGQUIT"},
     "python:3.11-slim": {"Cmd": ["python3"]},
     "etcd:3": {"Cmd": ["etcd"]},

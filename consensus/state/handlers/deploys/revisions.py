@@ -6,6 +6,7 @@ import msgspec
 
 from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.commands.base import Change
+from consensus.state.handlers.deploys.data_paths import with_data_path_throughout
 from consensus.state.handlers.deploys.scaling import as_scaled
 from consensus.state.handlers.following import refuse_rolled_back
 from consensus.state.queries.ingress.open_ports import forget_closed_ports
@@ -97,13 +98,14 @@ def add_revision(
     was_intact = record.rollout.state is RolloutState.COMPLETED or record.rollout.is_base_intact
     if state.schema >= SchemaChange.INTACT_BASE and was_intact and not (is_promoted or record.is_stopped):
         rollout = msgspec.structs.replace(rollout, is_base_intact=True)
-    state.services[service] = msgspec.structs.replace(
+    updated = msgspec.structs.replace(
         record,
         updated_at_ms=new.at_ms,
         revisions=tuple(kept),
         rollout=rollout,
         is_stopped=is_stopped,
     )
+    state.services[service] = with_data_path_throughout(state, updated)
     return ServiceChange(service=service, action=ChangeAction.UPDATE, revision=new.revision)
 
 

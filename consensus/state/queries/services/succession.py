@@ -39,9 +39,12 @@ def container_position(spec: ServiceSpec, replica: Allocation) -> NodeId | int:
 
 def is_same_container(spec: ServiceSpec, earlier: Allocation, later: Allocation) -> bool:
     """Return whether two replicas of `spec` stand for the same container."""
-    if earlier.service != later.service or container_key(earlier.template) != container_key(later.template):
-        return False
-    return container_position(spec, earlier) == container_position(spec, later)
+    return is_same_position(spec, earlier, later) and container_key(earlier.template) == container_key(later.template)
+
+
+def is_same_position(spec: ServiceSpec, earlier: Allocation, later: Allocation) -> bool:
+    """Return whether two replicas of `spec` have the same slot and so the same image volumes, whatever their keys."""
+    return earlier.service == later.service and container_position(spec, earlier) == container_position(spec, later)
 
 
 def predecessors(state: ClusterState, successor: Allocation) -> list[Allocation]:
@@ -59,8 +62,13 @@ def may_have_successor(state: ClusterState, replica: Allocation) -> bool:
     record = state.services.get(replica.service)
     if record is None or not keeps_files(state, record.spec):
         return False
-    is_wanted = record.spec.is_global or replica.slot < max(1, record.spec.replicas)
-    return is_wanted and container_key(replica.template) == container_key(record.current.template)
+    return is_slot_wanted(state, replica) and container_key(replica.template) == container_key(record.current.template)
+
+
+def is_slot_wanted(state: ClusterState, replica: Allocation) -> bool:
+    """Return whether the service of `replica`, which must exist, still has its slot."""
+    spec = state.services[replica.service].spec
+    return spec.is_global or replica.slot < max(1, spec.replicas)
 
 
 def former_nodes(record: ServiceRecord, template: str) -> tuple[NodeId, ...]:

@@ -17,13 +17,13 @@ from consensus.state.queries.volumes.groups import is_inside
 from consensus.state.queries.volumes.locations import slots_of
 from consensus.state.records.services import ServiceRecord
 from orca.model.ids import NodeId, ServiceId, display_name
-from orca.model.images.pins import image_of, pin_of
+from orca.model.images.pins import image_of
 from orca.model.images.references import parse_reference
 from orca.model.replicas.allocation import DesiredStatus
 from orca.model.services.views import RolloutState
 from orca.model.spec.job_derivation import is_run
 from orca.model.spec.service import ContainerImage, ServiceSpec
-from orca.model.volumes.storage import Volume, written_volumes
+from orca.model.volumes.storage import Volume, image_volume_paths, written_volumes
 
 
 class WrittenData(msgspec.Struct, frozen=True, kw_only=True):
@@ -59,7 +59,7 @@ class AddedWriter(msgspec.Struct, frozen=True):
         """Whether the newcomer may be the existing service under another name."""
         new, old = self.new.spec, self.existing.spec
         target = self.existing.volume.mount.target
-        is_program_data = target == self.new.volume.mount.target and target in pin_of(old).volumes
+        is_program_data = target == self.new.volume.mount.target and target in image_volume_paths(old)
         return new.project == old.project or new.name == old.name or _is_same_program(new, old) or is_program_data
 
     def describe(self) -> str:
