@@ -9,7 +9,7 @@ A replica that a move has stopped starts again even on a cordoned or draining no
 it down.
 """
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 
 from consensus.scheduler.placement.feasible import AllowedNodes
 from consensus.state.cluster import ClusterState
@@ -21,6 +21,7 @@ from consensus.state.queries.volumes.sharing import Sharing, common_volumes, hom
 from orca.model.ids import NodeId, display_name
 from orca.model.replicas.allocation import Allocation, DesiredStatus
 from orca.model.replicas.replication import replicates_itself
+from orca.model.sources.bundle_labels import bundle_labels
 from orca.model.spec.job_derivation import is_run
 from orca.model.spec.service import ContainerImage, ServiceSpec
 from orca.model.volumes.storage import Volume, VolumeKind, local_volumes, pinned_volumes, written_volumes
@@ -77,7 +78,21 @@ def _recorded_bounds(state: ClusterState, spec: ServiceSpec, slot: int) -> Allow
     candidates = frozenset(state.nodes) if allowed is None else allowed
     if excluded := sorted(candidates & barred.keys() & state.nodes.keys()):
         reason = f"cannot open the data: {state.nodes[excluded[0]].name} {barred[excluded[0]]}"
-    return AllowedNodes(candidates.difference(barred), reason, is_restart)
+    ignores_cordon = is_restart or _returns_to_written_files(state, spec, slot, allowed or ())
+    return AllowedNodes(candidates.difference(barred), reason, ignores_cordon)
+
+
+def _returns_to_written_files(state: ClusterState, spec: ServiceSpec, slot: int, nodes: Collection[NodeId]) -> bool:
+    """Return whether only single files tie the replica to `nodes`, and no deadline of a drain keeps it away.
+
+    An app may first write such a file as a drain stops it. The drain would have left it running, had it known.
+    """
+    labelled = bundle_labels(spec)
+    volumes = pinned_volumes(spec, slot)
+    if not nodes or not volumes or any(volume.mount.target not in labelled for volume in volumes):
+        return False
+    drains = (state.nodes[node].drain for node in nodes if node in state.nodes)
+    return all(drain is None or drain.deadline_at_ms is None for drain in drains)
 
 
 def bounds_after(

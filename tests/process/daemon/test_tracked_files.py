@@ -179,6 +179,10 @@ def test_single_writable_file_follows_git_and_is_data_once_it_is_written(site):
     site.repository.commit({"page": "two"})
     site.push().good()
     assert (site.read("web", "/etc/app.conf"), handling()) == ("two", "unpinned")
+    site.orca("stop", f"{site.name}/web").good()
+    until(lambda: not (site.server / "page").exists(), "a node keeps no file that it can get again")
+    site.orca("start", f"{site.name}/web").good()
+    assert site.read("web", "/etc/app.conf") == "two"
 
     running = site.containers()
     site.orca("exec", f"{site.name}/web", "--", "sh", "-c", "printf saved > /etc/app.conf").good()

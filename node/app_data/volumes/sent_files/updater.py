@@ -209,6 +209,15 @@ class FileUpdater:
             self._unwritten[place] = stamp
             return False
 
+    async def discard_unwritten(self, project: ProjectName, place: str, is_needed: Callable[[], bool]) -> None:
+        """Delete the single file at `place` if it is as `is_written` has just found it. Raises OrcaError."""
+        async with self._locks[project]:
+            stamp = self._unwritten.pop(place, None)
+            # Asked under the lock, because a replica that is placed later gets the file again before it starts.
+            if stamp is not None and stamp == await on_disk(_change_stamp, Path(place)) and not is_needed():
+                self._done.pop(place, None)
+                await on_disk(Path(place).unlink)
+
     async def note_seeded(self, place: str, blob: BlobDigest) -> None:
         """Record that the new directory `place` has started with the files of `blob`. Raises OrcaError."""
         await on_disk(self._archives.keep, place, {blob: await self._archives.manifest(blob)})

@@ -7,6 +7,7 @@ the revision. A node that sees a write reports it, and from then on the file is 
 
 import math
 from collections.abc import Sequence
+from functools import partial
 from typing import Final
 
 import structlog
@@ -15,6 +16,7 @@ from msgspec.structs import replace
 from consensus.state.cluster import ClusterState
 from consensus.state.commands.volumes import KeepWrittenFile
 from consensus.state.queries.services.releases import services_of
+from consensus.state.queries.volumes.groups import is_inside, owners
 from consensus.state.records.services import ServiceRecord
 from node.app_data.volumes.sent_files.updater import FileUpdater
 from node.core.state.proposer import Log, raise_if_rejected
@@ -88,15 +90,13 @@ class WriteWatcher:
         self._updater = updater
 
     async def run(self, changed: Wakeup) -> None:
-        """Report each file that has been written."""
-        earlier: set[_Path] = set()
+        """Report each file that has been written, and delete the others once no replica here has them."""
+        watched: set[_Path] = set()
         while True:
             heard = changed.count
-            mounted = self._mounted_here()
-            # An app may save its settings as it exits, so a file gets one more look after its replica is gone.
-            unsettled = {path for path in sorted(mounted | earlier) if not await self._check(*path)}
-            earlier = mounted | unsettled
-            await changed.wait(heard, CHECK_S if earlier else math.inf)
+            watched |= self._mounted_here()
+            watched = {path for path in sorted(watched) if await self._check(*path)}
+            await changed.wait(heard, CHECK_S if watched else math.inf)
 
     def _mounted_here(self) -> set[_Path]:
         state = self._replica.state
@@ -109,12 +109,27 @@ class WriteWatcher:
         return paths
 
     async def _check(self, project: ProjectName, path: str) -> bool:
-        """Return whether the cluster knows all that there is to know about the file."""
+        """Report a write to the file, and return whether it needs another look."""
+        # An app may save its settings as it exits, so the last look comes after its replica is gone.
+        is_last_look = not self._is_in_use(project, path)
         try:
             if await self._updater.is_written(project, path):
                 command = KeepWrittenFile(at_ms=self._clock.wall(), project=project, path=path, node=self._node)
                 raise_if_rejected(await self._replica.propose(command))
+                return False
+            if is_last_look:  # it would be in the way if the written file moved here one day
+                await self._updater.discard_unwritten(project, path, partial(self._is_in_use, project, path))
         except OrcaError as error:
             _log.debug("cannot check a writable file; will retry", path=path, reason=error.message)
-            return False
-        return True
+            return True
+        return not is_last_look and not self._is_data_here(path)
+
+    def _is_in_use(self, project: ProjectName, path: str) -> bool:
+        state = self._replica.state
+        specs = (state.spec_of(allocation) for allocation in state.allocation_table.of_node(self._node).values())
+        volumes = (volume for spec in specs if spec.project == project for volume in volumes_of(spec))
+        return any(is_inside(path, volume.path) for volume in volumes if volume.path) or self._is_data_here(path)
+
+    def _is_data_here(self, path: str) -> bool:
+        records = (record for record in self._replica.state.volumes.values() if record.path == path)
+        return any(self._node in owners(record) or record.location(self._node) for record in records)

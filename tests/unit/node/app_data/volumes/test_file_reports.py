@@ -3,6 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
+from consensus.state.commands import DrainNode
 from consensus.state.commands.volumes import KeepWrittenFile, ReportFileConflict
 from consensus.state.queries.volumes.groups import owners
 from node.app_data.volumes.sent_files.written_files import with_unwritten_files
@@ -52,9 +53,11 @@ def test_replicas_spread_until_one_writes_the_file_and_then_join_it_for_good():
     assert pinned_volumes(*with_unwritten_files(cluster.state, [configured(image="web:2")]))
 
 
-def test_replica_returns_to_a_file_that_its_predecessor_wrote_at_its_exit():
+def test_replica_returns_to_a_file_that_its_predecessor_wrote_as_a_drain_stopped_it():
     cluster = running(configured())
-    former = next(node for node in cluster.state.nodes if node not in cluster.where())
+    (former,) = cluster.where()
+    cluster.order(DrainNode, node=former)
+    assert former not in cluster.where()
     report_write(cluster, former)
     assert cluster.where() == [former]
 
