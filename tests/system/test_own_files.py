@@ -192,16 +192,17 @@ def test_fresh_restart_and_a_changed_service_start_from_the_image(cluster):
     service = "plain/app"
     for replace in (
         lambda: cluster.orca("restart", "--fresh", service),
-        lambda: deploy_stateless(cluster, "plain", FIRST_START + SERVE),
+        lambda: deploy_stateless(cluster, "plain", FIRST_START + SERVE, volumes=["/data"]),
     ):
         run_in(cluster, service, "touch /earlier")
         replace()
         assert "earlier" not in run_in(cluster, service, "ls /")
 
     cluster.orca("stop", service)
-    cluster.orca("down", "--yes", "plain")
+    cluster.orca("down", "--yes", "--volumes", "plain")
     for host in cluster.hosts:
         wait_for(lambda host=host: not host.docker("ps", "-aq", f"--filter=label=orca.service={service}"), "it is gone")
+        assert "plain" not in host.docker("volume", "ls", "--quiet")
 
 
 def test_requests_wait_while_the_only_replica_restarts_slowly(cluster):

@@ -3,9 +3,10 @@
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
+import trio
 
 from node.runtime.docker.engine.sdk_threads import SdkPool
 from node.runtime.docker.errors import DockerApiError, as_error
@@ -16,6 +17,9 @@ from orca.model.ids import AllocationId, ClusterId, ProjectName
 
 if TYPE_CHECKING:
     import docker
+
+_REMOVAL_WAIT_S: Final = 5.0
+_POLL_S: Final = 0.1
 
 
 class DockerVolume(msgspec.Struct, frozen=True, kw_only=True):
@@ -60,8 +64,18 @@ class DockerVolumePaths:
         name = await self._volumes(exact).find(project, volume)
         own = volume_name(project, volume)
         names = (exact,) if exact else (own, f"{own}-{self._cluster}")
+        if name is not None:
+            await self._wait_for_own_containers(name)
         with suppress(DockerApiError):
             await self._calls.change("remove_volume", f"volume {name}", partial(self._remove, project, names, name))
+
+    async def _wait_for_own_containers(self, name: str) -> None:
+        """A stopped service keeps its containers until it is removed or moved, and the reconciler takes a moment."""
+        wanted = {"volume": name, "label": [f"{LABEL_CLUSTER}={self._cluster}", LABEL_ALLOCATION]}
+        list_users = partial(self._query, "list the containers", lambda api: api.containers(all=True, filters=wanted))
+        with trio.move_on_after(_REMOVAL_WAIT_S):
+            while await list_users():  # noqa: ASYNC110 - brief
+                await trio.sleep(_POLL_S)
 
     async def own_volumes(self) -> dict[str, str]:
         """Return the Docker names of the volumes that this cluster named, by `<project>/<name>`."""
