@@ -396,6 +396,7 @@ def test_failover_volume_that_docker_has_emptied_blocks_its_service_until_it_is_
     clone = f"test -d {owner.pool_file.parent}/mnt/blog-*/unused/wordpress"
     wait_for(lambda: owner.run("sh", "-c", clone).code == 0, "the unused volume has its clone")
 
+    owner.docker("container", "prune", "--force")
     owner.run("docker", "volume", "rm", "orca-blog-wordpress")  # it deletes the files, and then fails at the mount
 
     refused = owner.orca("start", "blog/wordpress")

@@ -194,7 +194,7 @@ def test_containers_of_the_old_release_reach_each_other_through_the_tunnel(clust
 
 def test_old_service_keeps_its_image_although_the_tag_moved(cluster):
     cluster.orca("scale", f"{WEB}=3")
-    cluster.orca("restart", WEB)
+    cluster.orca("restart", "--fresh", WEB)
     assert [replica.env["IMAGE_BUILD"] for replica in cluster.ready_replicas(WEB)] == ["1"] * 3
     assert served_by_nginx(cluster) == {"original"}
 
@@ -202,7 +202,7 @@ def test_old_service_keeps_its_image_although_the_tag_moved(cluster):
 def test_old_databases_restart_stop_first_with_their_data(cluster, writers):
     with replaced_stop_first(cluster):
         for service in DATABASES:
-            cluster.orca("restart", service)
+            cluster.orca("restart", "--fresh", service)
         check_databases(writers, update=0)
 
 

@@ -97,16 +97,28 @@ def test_scale_stop_start_restart(node: Node) -> None:
     assert one.items() <= node.started_at(service="default/web").items()
     node.cli("scale", "web=1").good()
     until(lambda: len(node.containers(service="default/web")) == 1, "one container is left")
+    (container,) = node.containers(service="default/web")
+    docker("exec", container, "sh", "-c", "echo records >/000003.log; touch /tmp/install.lock")
+
     node.cli("stop", "web").good()
-    until(lambda: not node.containers(service="default/web"), "no container is left")
+    assert node.containers(service="default/web") == []
     assert node.through_proxy("/web/").status == 503
     node.cli("start", "web").good()
     assert node.through_proxy("/web/").text == "two\n"
-    before = set(node.containers(service="default/web"))
+
+    before = node.started_at(service="default/web")
     with constant_requests(node, "/web/") as responses:
         node.cli("restart", "web").good()
     assert not failures(responses)
-    until(lambda: not before & set(node.containers(service="default/web")), "the replica was replaced")
+    after = node.started_at(service="default/web")
+    assert list(after) == [container], "Compose keeps the container in a stop and in a restart"
+    assert after != before
+    assert docker("exec", container, "cat", "/000003.log", "/tmp/install.lock") == "records\n"
+
+    with constant_requests(node, "/web/") as responses:
+        node.cli("restart", "--fresh", "web").good()
+    assert not failures(responses)
+    until(lambda: container not in node.containers(service="default/web", every=True), "the replica was replaced")
 
 
 def test_every_read_endpoint_returns_json(node: Node) -> None:

@@ -103,6 +103,8 @@ def test_deleted_data_blocks_until_it_is_restored_or_abandoned(node, tmp_path, s
 
     def lose_data():
         if source == "data":
+            for container in node.containers(service=app.service, every=True):
+                docker("rm", container)
             docker("volume", "rm", *docker("volume", "ls", "-q", "-f", f"label=orca.project={app.project}").split())
         else:
             shutil.rmtree(tmp_path / "data")

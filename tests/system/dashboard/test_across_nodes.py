@@ -70,7 +70,7 @@ def test_hidden_log_catches_up_with_every_node_and_with_a_replaced_replica(clust
     with in_another_tab(page):
         for replica in replicas:
             print_numbers(replica, 4, 900)
-        cluster.orca("restart", "tools/printer")
+        cluster.orca("restart", "--fresh", "tools/printer")
     assert page.driver.execute_script("return window.wasHidden")
 
     page.see(".pager", "1,804 lines", "Following")
