@@ -30,7 +30,7 @@ def on(host):
     return {"deploy": {"placement": {"constraints": [f"node.hostname == {host.name}"]}}}
 
 
-def deploy(cluster, project, *options, **settings):
+def deploy(cluster, project, **settings):
     """Deploy a project with a Redis. `protected` fails over, and has a volume of another service."""
     compose = {"name": project, "services": {"queue": REDIS | settings}}
     if project == "protected":
@@ -38,7 +38,7 @@ def deploy(cluster, project, *options, **settings):
         compose["x-orca"] = {"failover": True}
     cluster.workstation.path(project).mkdir(exist_ok=True)
     cluster.workstation.path(f"{project}/compose.yaml").write_text(yaml.safe_dump(compose))
-    return cluster.workstation.orca("deploy", project, *options)
+    return cluster.workstation.orca("deploy", project).good()
 
 
 def redis(cluster, project, *command):
@@ -52,8 +52,8 @@ def jobs(cluster, project):
 
 def test_upgrade_alone_replaces_no_container(cluster):
     for project in PLAIN:
-        deploy(cluster, project, **on(cluster.hosts[0])).good()
-    deploy(cluster, "protected").good()
+        deploy(cluster, project, **on(cluster.hosts[0]))
+    deploy(cluster, "protected")
     for project in (*PLAIN, "protected"):
         redis(cluster, project, "rpush", "jobs", "old")
     cluster.orca("stop", "stopped/queue")
@@ -71,9 +71,11 @@ def test_upgrade_alone_replaces_no_container(cluster):
     assert "queue can acknowledge writes that are only in its memory" in " ".join(cluster.orca("status").out.split())
 
 
-@pytest.mark.parametrize(("project", "host"), [("stays", 0), ("stopped", 0), ("moves", 1)])
-def test_first_deploy_moves_the_dump_into_the_volume(cluster, project, host):
-    deployed = deploy(cluster, project, **on(cluster.hosts[host])).good()
+@pytest.mark.parametrize(
+    ("project", "host", "changes"), [("stays", 0, {}), ("stopped", 0, {"environment": ["V=2"]}), ("moves", 1, {})]
+)
+def test_first_deploy_moves_the_dump_into_the_volume(cluster, project, host, changes):
+    deployed = deploy(cluster, project, **on(cluster.hosts[host]), **changes)
     cluster.orca("start", f"{project}/queue")
 
     assert "gets a volume for /data" in " ".join((deployed.out + deployed.err).split())
@@ -86,17 +88,17 @@ def test_later_containers_have_the_newer_data_also_after_a_rollback(cluster):
     cluster.orca("restart", "--fresh", "moves/queue")
     assert jobs(cluster, "moves") == ["old", "new"]
 
-    redis(cluster, "stays", "rpush", "jobs", "new")
-    cluster.orca("rollback", "stays/queue")
-    assert jobs(cluster, "stays") == ["old", "new"]
+    redis(cluster, "stopped", "rpush", "jobs", "new")
+    cluster.orca("rollback", "stopped/queue")
+    assert jobs(cluster, "stopped") == ["old", "new"]
 
 
 def test_protected_queue_survives_a_power_cut(cluster):
-    deploy(cluster, "protected").good()
+    deploy(cluster, "protected")
     project = SimpleNamespace(name="protected", cluster=cluster)
     assert jobs(cluster, "protected") == ["old"]
     containers = cluster.container_starts()
-    deploy(cluster, "protected").good()
+    deploy(cluster, "protected")
     assert cluster.container_starts() == containers
 
     owner = wait_for_protection(project)
