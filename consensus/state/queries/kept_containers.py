@@ -15,7 +15,6 @@ from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
 from consensus.state.queries.services.succession import container_position, may_have_successor
-from consensus.state.queries.volumes.locations import has_home_elsewhere
 from consensus.state.records.services import KeptContainer, ServiceRecord
 from consensus.state.schema_changes import SchemaChange
 from orca.model.ids import AllocationId, NodeId
@@ -53,11 +52,7 @@ def _may_start_in_place(state: ClusterState, record: ServiceRecord, replica: All
 
     # A restore replaces the data, and a database's log in the old container must not be applied to that.
     restore = state.restores.get(record.spec.project)
-    if restore is not None and restore.began_at_ms >= replica.created_at_ms and written_volumes(record.spec):
-        return False
-
-    # Docker cannot delete a volume that has moved away while a container refers to it.
-    return not has_home_elsewhere(state, replica, record.spec)
+    return restore is None or restore.began_at_ms < replica.created_at_ms or not written_volumes(record.spec)
 
 
 def kept_containers(state: ClusterState, record: ServiceRecord) -> list[KeptContainer]:

@@ -60,7 +60,7 @@ from node.runtime.docker.network.listening_sockets import read_listeners
 from node.runtime.docker.network.networks import Networks
 from node.runtime.docker.network.request import resolver_body
 from node.runtime.docker.network.resolv_conf import ResolvConfFiles
-from node.runtime.docker.ownership import LABEL_POST_START, LABEL_PRE_STOP, LABEL_SERVICE
+from node.runtime.docker.ownership import LABEL_ALLOCATION, LABEL_POST_START, LABEL_PRE_STOP, LABEL_SERVICE
 from node.runtime.docker.running_containers import Publisher, neighbours, published_ports, publishers
 from node.runtime.docker.streams.attach import open_attachment
 from node.runtime.docker.streams.client_session import client_session
@@ -168,13 +168,15 @@ class DockerRuntime:
         durability = ImageDurability(self.data_root, None if spool_dir is None else spool_dir / "fetching-images")
         self.images = Images(self._engine, self.calls, self.inventory, durability)
         self.movable_images = ImageTransfer(self._engine, self.calls, durability)
-        self.volume_data = DockerVolumeData(cluster, self._engine, self.calls, engine_name, spool_dir=spool_dir)
+        self.volume_data = DockerVolumeData(
+            cluster, self._engine, self.calls, engine_name, self._release_volume, spool_dir=spool_dir
+        )
         self.sandbox = Sandbox(cluster, node, self._engine, self.calls)
         self.trial_container = TrialContainer(self.calls, node)
         self.on_warning = Hook[[Workload, str]]()
         """Receives each warning of the engine about a new container, such as a setting that it has dropped."""
         self.pause_lock = PauseLock()
-        self.volume_paths = DockerVolumePaths(cluster, self.calls)
+        self.volume_paths = DockerVolumePaths(cluster, self.calls, self._release_volume)
         self._resolv_conf = ResolvConfFiles(None if spool_dir is None else spool_dir / "resolv-conf")
         self.exits = ExitHistory(self._engine, instance_filter(cluster, node))
         self.files = ContainerFiles(self._engine, self._require)
@@ -668,6 +670,14 @@ class DockerRuntime:
         if record is not None:
             record.is_removed = True
             record.notify()
+
+    async def _release_volume(self, name: str) -> None:
+        """Remove this node's stopped containers that mount a volume. Their own files are saved for their next start."""
+        wanted = {"volume": name, "label": instance_filter(self._cluster, self._node)}
+        for container in await self._list("list_users", lambda client: client.containers(all=True, filters=wanted)):
+            record = self._records.get(container["Labels"][LABEL_ALLOCATION])
+            if record is not None and not record.is_running:
+                await self.remove(record.allocation)
 
     # ---- queries
 

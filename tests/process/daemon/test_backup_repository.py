@@ -151,8 +151,6 @@ def test_restored_volume_keeps_its_backup_when_it_is_replaced(node, known):
     backup(node, "restore", "--volume", "archive", "--at", known.first, "--overwrite").good()
     good = backup(node, "now", "--json").good().json()["made"]
     (volume,) = docker("volume", "ls", "-q", "--filter", f"label=orca.cluster={node.cluster}").split()
-    for container in docker("ps", "-aq", "--filter", f"volume={volume}").split():
-        docker("rm", container)
     docker("volume", "rm", volume)
     docker("volume", "create", "--label", f"orca.cluster={node.cluster}", volume)
     done = backup(node, "now", "--json")

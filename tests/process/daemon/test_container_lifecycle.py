@@ -9,6 +9,7 @@ import pytest
 
 from tests.process.daemon.traffic import constant_requests, failures
 from tests.support.daemon import Node
+from tests.support.images import docker
 from tests.support.service_files import HELLO_WAT, container, module
 from tests.support.waiting import until
 

@@ -126,6 +126,13 @@ def test_deleted_data_blocks_until_it_is_restored_or_abandoned(node, tmp_path, s
     app.wait_recovered()
     assert app.run(show) == before
 
+    app.run("echo later > /data/table; echo own > /outside")
+    app.cli("stop", app.service)
+    app.cli("backup", "restore", backup, "--recovery-key-file", key, "--overwrite")
+    app.cli("start", app.service)
+    assert app.run(show) == before
+    assert app.run("cat /outside") == ["own"], "the stopped container's files outlast a restore of its volume"
+
     app.cli("stop", app.service)
     lose_data()
     assert node.cli("start", app.service).code == 4

@@ -28,7 +28,7 @@ from node.runtime.docker.ownership import LABEL_ALLOCATION, LABEL_CLUSTER, LABEL
 from node.runtime.docker.running_containers import running_writers
 from node.runtime.docker.volume.legacy_anonymous import keep_image_volumes
 from node.runtime.docker.volume.sqlite_logs import fetch_log
-from node.runtime.docker.volume.volumes import EngineName, Volumes
+from node.runtime.docker.volume.volumes import EngineName, ReleaseVolume, Volumes
 from node.runtime.single_file_archive import archive_of_file, has_single_file, is_sqlite_file, restore_file
 from node.runtime.volume_identity import UNLABELLED, Fingerprint
 from node.runtime.volume_place import VolumePlace
@@ -57,6 +57,7 @@ class DockerVolumeData:
         engine: Engine,
         calls: SdkPool,
         engine_name: EngineName,
+        release: ReleaseVolume,
         *,
         spool_dir: Path | None = None,
     ) -> None:
@@ -64,6 +65,7 @@ class DockerVolumeData:
         self._engine = engine
         self._calls = calls
         self._engine_name = engine_name
+        self._release = release
         self._volumes = Volumes(cluster, calls, engine_name)
         self.spool_dir = spool_dir
         """Directory that buffers a backup until it is complete; None for the system's temporary directory."""
@@ -159,7 +161,9 @@ class DockerVolumeData:
 
     def of_binds(self, sources: BindSources) -> DockerBindData:
         """Return the equivalent accessor for bind-mounted directories."""
-        binds = DockerBindData(self._cluster, self._engine, self._calls, self._engine_name, spool_dir=self.spool_dir)
+        binds = DockerBindData(
+            self._cluster, self._engine, self._calls, self._engine_name, self._release, spool_dir=self.spool_dir
+        )
         binds.sources = sources
         return binds
 
@@ -259,6 +263,7 @@ class DockerVolumeData:
         if (directory := await self._mount_point(name)) is not None:
             await self._empty(name, directory)
             return
+        await self._release(name)
         try:
             await self._calls.change("clear_volume", f"volume {name}", partial(_recreate, name))
         except DockerApiError as refusal:

@@ -3,23 +3,19 @@
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any
 
 import msgspec
-import trio
 
 from node.runtime.docker.engine.sdk_threads import SdkPool
 from node.runtime.docker.errors import DockerApiError, as_error
 from node.runtime.docker.ownership import LABEL_ALLOCATION, LABEL_CLUSTER, LABEL_PROJECT, volume_name
 from node.runtime.docker.running_containers import running_with_mounts
-from node.runtime.docker.volume.volumes import Volumes
+from node.runtime.docker.volume.volumes import ReleaseVolume, Volumes
 from orca.model.ids import AllocationId, ClusterId, ProjectName
 
 if TYPE_CHECKING:
     import docker
-
-_REMOVAL_WAIT_S: Final = 5.0
-_POLL_S: Final = 0.1
 
 
 class DockerVolume(msgspec.Struct, frozen=True, kw_only=True):
@@ -43,9 +39,10 @@ class ContainerMount(msgspec.Struct, frozen=True, kw_only=True):
 class DockerVolumePaths:
     """Finds, creates and removes a cluster's volumes. `exact` is the recorded Docker name of one, or empty."""
 
-    def __init__(self, cluster: ClusterId, calls: SdkPool) -> None:
+    def __init__(self, cluster: ClusterId, calls: SdkPool, release: ReleaseVolume) -> None:
         self._cluster = cluster
         self._calls = calls
+        self._release = release
 
     async def find(self, project: ProjectName, volume: str, exact: str) -> DockerVolume | None:
         """Return the volume, or None if it does not exist."""
@@ -60,22 +57,14 @@ class DockerVolumePaths:
         return _described(await self._query(f"create volume {name}", lambda client: client.create_volume(name)))
 
     async def remove(self, project: ProjectName, volume: str, exact: str) -> None:
-        """Remove a volume that Orca created, with its alias. One that a stopped container refers to stays."""
+        """Remove a volume that Orca created, with its alias. One that someone else's container refers to stays."""
         name = await self._volumes(exact).find(project, volume)
         own = volume_name(project, volume)
         names = (exact,) if exact else (own, f"{own}-{self._cluster}")
         if name is not None:
-            await self._wait_for_own_containers(name)
+            await self._release(name)
         with suppress(DockerApiError):
             await self._calls.change("remove_volume", f"volume {name}", partial(self._remove, project, names, name))
-
-    async def _wait_for_own_containers(self, name: str) -> None:
-        """A stopped service keeps its containers until it is removed or moved, and the reconciler takes a moment."""
-        wanted = {"volume": name, "label": [f"{LABEL_CLUSTER}={self._cluster}", LABEL_ALLOCATION]}
-        list_users = partial(self._query, "list the containers", lambda api: api.containers(all=True, filters=wanted))
-        with trio.move_on_after(_REMOVAL_WAIT_S):
-            while await list_users():  # noqa: ASYNC110 - brief
-                await trio.sleep(_POLL_S)
 
     async def own_volumes(self) -> dict[str, str]:
         """Return the Docker names of the volumes that this cluster named, by `<project>/<name>`."""

@@ -1,6 +1,6 @@
 """Named volumes, which are shared between projects or clusters only under an exact name."""
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
@@ -19,6 +19,8 @@ if TYPE_CHECKING:
 
 type EngineName = Callable[[ProjectName, str], str]
 """Returns the exact Docker name that the cluster has recorded for a project's volume, or an empty string."""
+type ReleaseVolume = Callable[[str], Awaitable[None]]
+"""Removes the stopped replicas' containers that mount a Docker volume, because Docker would not delete it otherwise."""
 
 
 class Volumes:
