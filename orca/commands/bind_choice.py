@@ -118,7 +118,7 @@ class BindChooser:
             elif place.is_live and not _is_same_file(path, place):
                 choice.live.add(path)  # the checkout on the server has files that this one lacks
             elif runs_from_here and _is_same_file(path, place) and self._has_untracked_files(path):
-                self._choose_live(choice, binds)
+                self._choose_live(choice, binds, place)
 
     def _choose_writable(
         self, choice: BindChoice, binds: Sequence[RelativeBind], place: ProjectDirectory, *, allows_host_files: bool
@@ -145,15 +145,20 @@ class BindChooser:
         if not place.is_data or (place.has_bundle and self.tracked.is_tracked(Path(path))):
             choice.labelled.add(path)
 
-    def _choose_live(self, choice: BindChoice, binds: Sequence[RelativeBind]) -> None:
+    def _choose_live(self, choice: BindChoice, binds: Sequence[RelativeBind], place: ProjectDirectory) -> None:
+        first = binds[0]
         if any(map(self._needs_other_nodes, _services(binds))):
-            choice.warnings.append(
-                f"{binds[0].where}: {binds[0].written} is shipped, because its service must be able to run on other "
-                "nodes, so changes on this host appear only after the next deploy"
-            )
+            reason = "its service must be able to run on other nodes"
+        elif len(place.inodes) > 1:
+            reason = f"a replica could otherwise get the files that another node has at {place.path}"
         else:
-            choice.live.add(binds[0].mount.source)
-            choice.labelled.add(binds[0].mount.source)
+            choice.live.add(first.mount.source)
+            choice.labelled.add(first.mount.source)
+            return
+        choice.warnings.append(
+            f"{first.where}: {first.written} is shipped, because {reason}; changes on this host appear only after the "
+            "next deploy"
+        )
 
     def _has_untracked_files(self, path: str) -> bool:
         """A directory that git has only as a placeholder is there for untracked files, although it has none yet."""

@@ -104,6 +104,11 @@ def test_untracked_files_are_shipped_if_the_replicas_cannot_have_them_live(check
     assert handling(checkout, deployed(checkout, "./certs:/x:ro", cluster, more)) == "shipped"
 
 
+def test_untracked_files_are_shipped_if_another_node_has_its_own_at_that_path(checkout):
+    cluster = Cluster(has_checkout=True, inodes=((checkout / "certs").stat().st_ino, 1))
+    assert handling(checkout, deployed(checkout, "./certs:/x:ro", cluster)) == "shipped"
+
+
 @pytest.mark.parametrize("is_data", [False, True])
 def test_untracked_file_is_sent_until_it_is_data(checkout, is_data):
     spec = deployed(checkout, "./app.own:/x", Cluster(is_mounted=True, has_bundle=True, is_data=is_data))
