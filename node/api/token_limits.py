@@ -256,7 +256,7 @@ LIMITS: Final = (
         fields={
             DeployRequest: "logins",
             RegistryCredentials: "username password identity_token",
-            ContainerImage: "image pull digest volumes origin",
+            ContainerImage: "image pull digest volumes data_path origin",
             ImageOrigin: "fingerprint node source bases architectures version",
         },
     ),

@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
 from typing import Final
 
+from orca.model.apps.data_paths import KNOWN_PATHS
 from orca.model.network.allowed_hosts import FORMS, parse_rule
 from orca.model.secrets.references import SECRET_NAME, referenced_secrets
 from orca.model.spec.ingress import why_not_public
@@ -147,6 +148,9 @@ def _module(spec: ServiceSpec, module: WasmModule) -> Iterator[Fault]:
 def _container(spec: ServiceSpec, image: ContainerImage) -> Iterator[Fault]:
     if not _IMAGE.fullmatch(image.image):
         yield Fault("source.image", f"invalid image name {shown(image.image)}", "a name such as nginx:alpine")
+    # A node joins this path to a directory of the host, so a request must not choose it freely.
+    if image.data_path and image.data_path not in KNOWN_PATHS:
+        yield Fault("source.data_path", f"invalid data path {shown(image.data_path)}", "none, because Orca sets it")
     yield from find_option_faults(spec, image)
 
 

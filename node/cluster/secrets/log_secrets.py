@@ -2,11 +2,12 @@
 
 A member decrypts them all. A worker gets only the secrets of its own replicas, so it sends the text to a member, which
 responds with the places to mask. Only whole values and their words are found in that way. A worker can therefore test a
-guess, but cannot learn how close it was.
+guess, but cannot learn how close it was, and may ask only about the projects that it runs.
 """
 
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
+from itertools import chain
 from typing import Final, NamedTuple
 
 import msgspec
@@ -27,8 +28,9 @@ from node.mesh.driver import Mesh
 from node.mesh.message_decoder import reader
 from node.mesh.rpc import Rpc, ask_any
 from node.mesh.stream_purpose import Purpose
-from orca.errors import NotAvailableError, StoreCorruptError
-from orca.model.ids import AllocationId, NodeId, ProjectName, StateRevision
+from orca.errors import ForbiddenError, NotAvailableError, StoreCorruptError
+from orca.model.access.roles_and_ca_states import NodeRole
+from orca.model.ids import AllocationId, NodeId, ProjectName, StateRevision, split_service_id
 from orca.model.secrets.credential_rules import Span
 from orca.model.secrets.references import is_internal, secret_id, split_secret_id
 
@@ -62,6 +64,16 @@ class _ProjectSecrets(NamedTuple):
     revision: StateRevision
     records: list[SecretRecord]
     search: SecretSearch | None
+
+
+def may_find_secrets(state: ClusterState, node: NodeId, project: ProjectName) -> bool:
+    """Return whether `node` may learn where a text has the secrets of `project`."""
+    record = state.nodes.get(node)
+    if record is not None and record.role is NodeRole.MEMBER:
+        return True
+    kept = (entry.replica for service in state.service_table.of_projects(project) for entry in service.kept)
+    replicas = chain(state.allocation_table.of_node(node).values(), kept)
+    return any(replica.node == node and split_service_id(replica.service)[0] == project for replica in replicas)
 
 
 class LogSecrets:
@@ -130,7 +142,9 @@ class LogSecrets:
         _, response = await ask_any(self._members(), lambda node: self.rpc.call(node, request), explain)
         return response
 
-    async def _respond(self, _peer: NodeId, request: FindRequest) -> FindResponse:
+    async def _respond(self, peer: NodeId, request: FindRequest) -> FindResponse:
+        if not may_find_secrets(self._state(), peer, request.project):
+            raise ForbiddenError(f"{peer} runs no replica of {request.project}")
         if self._state().revision < request.revision:
             raise NotAvailableError("it does not have the latest secret yet")
         search = self._secrets_of(request.project).search

@@ -57,7 +57,7 @@ class SecretSearch:
 
     def __init__(self, secrets: Iterable[str]) -> None:
         parts = {part for secret in secrets for part in (secret.strip(), *secret.split())}
-        forms_of_parts = [_forms_of(part) for part in parts]
+        forms_of_parts = [_forms_of(part) for part in sorted(parts)]
         self._parts = frozenset[str]().union(*forms_of_parts)
         self._index = ValueIndex(forms_of_parts)
 

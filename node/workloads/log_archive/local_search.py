@@ -9,6 +9,7 @@ import msgspec
 import trio
 
 from node.api.query_param_types import LogsQuery
+from node.cluster.secrets.log_secrets import may_find_secrets
 from node.core.secrets.joined_lines import LONG_PIECE_CHARACTERS, JoinedLines
 from node.core.services.lookup import require_service
 from node.workloads.log_archive import missing_periods
@@ -106,6 +107,8 @@ class LocalSearch:
 
         masked: dict[int, str] = {}
         for project, indexes in by_project.items():
+            if not may_find_secrets(self._recorder.state(), self._node, project):
+                continue  # a worker that no longer runs the project has only the masks from when it stored the lines
             texts = [records[index].text for index in indexes]
             streams = [(records[index].allocation, records[index].stream) for index in indexes]
             # The archive does not say which lines were cut, and joining two whole ones does no harm.

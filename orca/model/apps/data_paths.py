@@ -44,6 +44,7 @@ _DATA_PATHS: Final = {
     "vaultwarden/server": ("/data",),
 }
 """By the makers' repository. The first path gets the volume, unless one of another version has a volume already."""
+KNOWN_PATHS: Final = frozenset(path for paths in _DATA_PATHS.values() for path in paths)
 
 
 def data_paths_of(image: str) -> tuple[str, ...]:

@@ -98,6 +98,8 @@ class FailoverWorld(Admitted):
             if one.node not in self.departed:
                 is_wanted = one.desired is DesiredStatus.RUNNING
                 self.report(one.id, Phase.RUNNING if is_wanted else Phase.STOPPED, is_ready=is_wanted)
+        for forgotten in self.statuses.keys() - self.state.allocations.keys():
+            del self.statuses[forgotten]
         self.report_pools()
         return True
 

@@ -9,9 +9,11 @@ from consensus.scheduler.failover.service_gaps import service_gaps
 from consensus.state.commands import PutServices, SpecEntry
 from consensus.state.commands.updates import BeginUpdate
 from consensus.state.schema import schema_of
+from node.services.request_to_command import check_specs
 from node.services.spec_adaptation import with_append_only_setting, with_server_volume
 from node.workloads.own_files.policy import Fate, SavedLayer, fate_of, may_read, nodes_to_ask
 from node.workloads.own_files.server_data import has_server_data
+from orca.errors import InvalidSpecError
 from orca.model.apps.data_paths import data_path_of, data_paths_of, with_data_path
 from orca.model.failover.protection import GapKind
 from orca.model.failover.settings import FailoverSpec
@@ -130,3 +132,13 @@ async def test_only_files_in_the_layer_itself_count_as_a_servers_data(tmp_path):
     found = [await has_server_data(saved, tmp_path / name, spec) for name in ("linked", "mounted", "written")]
 
     assert found == [False, False, True]
+
+
+@pytest.mark.parametrize("path", ["/../../../etc", "/data/../../..", "/"])
+def test_request_cannot_name_a_data_path_that_leads_out_of_the_saved_layer(path):
+    spec = with_data_path(make_spec(image="redis:8"))
+    check_specs(Cluster().state, (spec,), lambda _digest: True)
+    with pytest.raises(InvalidSpecError, match="data_path"):
+        check_specs(
+            Cluster().state, (replace(spec, source=replace(spec.source, data_path=path)),), lambda _digest: True
+        )

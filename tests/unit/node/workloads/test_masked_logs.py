@@ -11,14 +11,15 @@ from trio.testing import memory_stream_pair
 
 from consensus.state.commands import EncryptedEntry, PutSecrets
 from node.cluster.secrets import SecretValues
-from node.cluster.secrets.log_secrets import LogSecrets
+from node.cluster.secrets.log_secrets import FindRequest, LogSecrets
 from node.cluster.secrets.resolver import WITHHELD
 from node.core.secrets.joined_lines import MARGIN_CHARACTERS
 from node.mesh.length_prefixed_stream import FrameStream
 from node.runtime.interface import LogStream
 from node.runtime.wasm.logs import LINE_BYTES_MAX, AllocationLog
 from node.workloads.masked_logs import LogMasker, read_masked
-from orca.errors import NotAvailableError
+from orca.errors import ForbiddenError, NotAvailableError
+from orca.model.replicas.allocation import Allocation
 from orca.model.spec.service import LogSpec
 from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.state.command_builders import done
@@ -36,6 +37,15 @@ class Cluster:
         self.members = ["member"]
         self.node = "worker"
         self.nodes = {"member": self._log_secrets(self.vault), "worker": self._log_secrets(OneKeyVault(is_shut=True))}
+        self.place_on_worker("shop")
+
+    def place_on_worker(self, project):
+        """Give the worker a replica of `project`, without which no member responds to it."""
+        spec = make_spec("on-worker", project=project)
+        self.group.cluster.put(spec)
+        template = self.group.state.services[spec.id].current.template
+        replica = Allocation(id=f"of-{project}", service=spec.id, revision=1, template=template, slot=0, node="worker")
+        self.group.state.allocations[replica.id] = replica
 
     def _log_secrets(self, vault):
         values = SecretValues(lambda: self.group.state, vault, peers=None)
@@ -213,6 +223,16 @@ async def test_worker_without_a_member_withholds_the_lines_or_leaves_them_for_la
     assert await mask(find, TOKEN, "other") == [WITHHELD, WITHHELD]
     with pytest.raises(NotAvailableError):
         await mask(find, TOKEN, may_withhold=False)
+
+
+async def test_worker_cannot_test_guesses_about_a_project_that_it_does_not_run(cluster):
+    cluster.set_secret("bank/token", TOKEN)
+    guess = FindRequest(project="bank", revision=0, text=TOKEN)
+    with pytest.raises(ForbiddenError):
+        await cluster.nodes["member"].rpc.handle("worker", guess)
+
+    cluster.place_on_worker("bank")
+    assert (await cluster.nodes["member"].rpc.handle("worker", guess)).spans == [(0, len(TOKEN))]
 
 
 async def test_worker_asks_no_member_of_the_last_release(cluster):
