@@ -138,7 +138,8 @@ async def test_only_files_in_the_layer_itself_count_as_a_servers_data(tmp_path):
 def test_request_cannot_name_a_data_path_that_leads_out_of_the_saved_layer(path):
     spec = with_data_path(make_spec(image="redis:8"))
     check_specs(Cluster().state, (spec,), lambda _digest: True)
-    with pytest.raises(InvalidSpecError, match="data_path"):
+    with pytest.raises(InvalidSpecError) as raised:
         check_specs(
             Cluster().state, (replace(spec, source=replace(spec.source, data_path=path)),), lambda _digest: True
         )
+    assert "data_path" in str(raised.value.problems)
