@@ -6,7 +6,7 @@ from consensus.scheduler.job_results import Statuses
 from consensus.state.cluster import ClusterState
 from consensus.state.queries.services.succession import keeps_files
 from orca.model.failover.protection import GapKind, ProtectionGap
-from orca.model.replicas.allocation import DesiredStatus
+from orca.model.replicas.allocation import AllocationStatus, DesiredStatus
 from orca.model.replicas.own_files import IMMOVABLE, describe_stray_files
 from orca.model.spec.service import ServiceSpec
 
@@ -16,13 +16,9 @@ def stray_data_gaps(state: ClusterState, statuses: Statuses, specs: Iterable[Ser
     for spec in specs:
         if not spec.fails_over:
             continue
-        paths: dict[str, None] = {}
-        is_immovable = False
-        for allocation in state.allocations_of(spec.id):
-            status = statuses.get(allocation.id)
-            if status is not None and allocation.desired is DesiredStatus.RUNNING:
-                paths.update(dict.fromkeys(status.stray_files))
-                is_immovable = is_immovable or status.has_immovable_files
+        reports = _reports(state, statuses, spec)
+        paths = dict.fromkeys(path for status in reports for path in status.stray_files)
+        is_immovable = any(status.has_immovable_files for status in reports)
         if not paths:
             continue
 
@@ -42,3 +38,13 @@ def stray_data_gaps(state: ClusterState, statuses: Statuses, specs: Iterable[Ser
             "list them or their directory in `failover.disposable`",
             is_kept_in_moves=keeps_files(state, spec) and not is_immovable,
         )
+
+
+def _reports(state: ClusterState, statuses: Statuses, spec: ServiceSpec) -> list[AllocationStatus]:
+    """Return the statuses of the wanted replicas. Until one has reported, those that it replaces stand in."""
+    wanted: list[AllocationStatus] = []
+    stopping: list[AllocationStatus] = []
+    for replica in state.allocations_of(spec.id):
+        if (status := statuses.get(replica.id)) is not None:
+            (wanted if replica.desired is DesiredStatus.RUNNING else stopping).append(status)
+    return wanted or stopping

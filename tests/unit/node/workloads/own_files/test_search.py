@@ -126,6 +126,17 @@ async def test_report_stays_across_a_deploy_until_the_new_replica_has_had_time_t
     assert deploy.reported == ()
 
 
+def test_report_stays_while_the_only_replica_stops_for_a_deploy():
+    world = FailoverWorld.running()
+    (status,) = world.statuses.values()
+    world.statuses[status.allocation] = replace(status, stray_files=(SCHEDULE,))
+    world.put(replace(world.state.services[status.service].spec, env={"RELEASE": "2"}))
+    world.think()
+    assert [replica.desired.value for replica in world.copies(status.service)] == ["stopped"]
+    (finding,) = stray_data_findings(world.state, world.statuses)
+    assert SCHEDULE in finding.message
+
+
 @pytest.mark.parametrize("disposable", ["/app", SCHEDULE])
 async def test_report_ends_with_the_deploy_that_fixes_it(disposable):
     deploy = Deploy()
