@@ -54,7 +54,6 @@ class SchemaChange:
     REMEMBERED_INPUTS: Final = 8  # a project's variables may be larger, and a deploy that changes no service pins them
 
     HISTORY_AFTER_DEPLOYS: Final = 8  # snapshots outlast a deploy that ends or shortens the history
-    SENT_FILES: Final = 8  # every node updates the tracked files that a revision names
     WEBHOOK_EXPIRY: Final = 8  # a webhook ends when its token expires
     OWN_FILES: Final = 8  # a service records where its replicas have left their files, and every node hands them over
     FIREWALLED_PORTS: Final = 8  # the hosts' firewalls apply to the ports that are published from now on

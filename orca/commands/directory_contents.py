@@ -60,22 +60,22 @@ class LocalDirectory:
     env_files: Collection[Path] = ()
     has_bundle: bool = False
 
-    def contents(self, *, is_seeded: bool, sends_tracked: bool, is_plan: bool) -> Contents:
+    def contents(self, *, is_seeded: bool, is_plan: bool) -> Contents:
         """Return what to send. A new directory `is_seeded` with all of its files. Raises OrcaError."""
         contents = Contents()
-        seed = self._seed(contents, is_plan=is_plan, sends_tracked=sends_tracked) if is_seeded else Seed()
-        checkout = self._checkout(contents) if sends_tracked else None
+        seed = self._seed(contents, is_plan=is_plan) if is_seeded else Seed()
+        checkout = self._checkout(contents)
         if not is_seeded and not self.has_bundle:
             contents.warnings += self._unsent_warnings(are_tracked_sent=checkout is not None)
         if is_seeded or checkout is not None:
             contents.seed = Seed(digest=seed.digest, archive=seed.archive, checkout=checkout)
         return contents
 
-    def _seed(self, contents: Contents, *, is_plan: bool, sends_tracked: bool) -> Seed:
+    def _seed(self, contents: Contents, *, is_plan: bool) -> Seed:
         try:
             files = local_files.within_limit(local_files.walk(self.root))
             untracked = [file for file in files if self._is_untracked(file)]
-            digest = local_files.seed_digest(untracked if sends_tracked else files)
+            digest = local_files.seed_digest(untracked)
             archive = None if is_plan else contents.add_blob(partial(local_files.pack_seed, files))
         except OSError as error:
             message = f"{self._name} is new, and its files cannot be sent: {error.filename}: {error.strerror}"
@@ -89,11 +89,10 @@ class LocalDirectory:
                 f"sends untracked files to the new {self.written} ({_amount(untracked)}): {self._listed(untracked)}; "
                 f"{self._start_without}"
             )
-        later = "update only its tracked files" if sends_tracked else "leave it alone"
         if not self.has_bundle:
             contents.warnings.append(
                 f"{self._name} is new, and starts in {self.place.path} with what is here ({_amount(files)}); "
-                f"later deploys {later}"
+                "later deploys update only its tracked files"
             )
         return Seed(digest=digest or NO_FILES, archive=archive)
 

@@ -83,9 +83,7 @@ async def with_project_directories(
             if is_preview or not place.is_local:
                 local = await _local_directory(directory, place, sources)
                 is_seeded = place.is_new and not is_preview and await _can_seed(directory)
-                read = partial(
-                    local.contents, is_seeded=is_seeded, sends_tracked=reply.updates_files, is_plan=upload.is_plan
-                )
+                read = partial(local.contents, is_seeded=is_seeded, is_plan=upload.is_plan)
                 contents = await trio.to_thread.run_sync(read)
                 if not is_preview:
                     contents.warnings[:0] = _place_warnings(directory, place)

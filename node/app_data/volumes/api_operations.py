@@ -70,7 +70,6 @@ class StorageService:
         return DirectoriesReply(
             directories=tuple(directories),
             is_preview=project in state.project_copies,
-            updates_files=state.schema >= SchemaChange.SENT_FILES,
             allows_host_files=state.schema >= SchemaChange.BUNDLE_LABELS,
         )
 

@@ -70,13 +70,13 @@ class ProjectDirectory(msgspec.Struct, frozen=True, kw_only=True):
 class DirectoriesReply(msgspec.Struct, frozen=True, kw_only=True):
     """The directories in the order of the request. A preview has volumes in their place.
 
-    A cluster `updates_files` once all of its nodes can keep tracked files up to date. It `allows_host_files` if
-    they also know bundle labels, and the caller may mount host paths.
+    A cluster `allows_host_files` if all of its nodes know bundle labels, and the caller may mount host paths.
+    `updates_files` is always true; the CLI of 0.7.0 sends no tracked files without it.
     """
 
     directories: tuple[ProjectDirectory, ...]
     is_preview: bool = False
-    updates_files: bool = False
+    updates_files: bool = True
     allows_host_files: bool = False
 
 

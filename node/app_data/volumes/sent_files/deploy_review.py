@@ -80,9 +80,6 @@ async def review_files(
     state: ClusterState, specs: Sequence[ServiceSpec], checkouts: Mapping[str, Checkout], found: Findings, ask: AskNode
 ) -> FileReview:
     """Ask the nodes that have the directories of `specs`. Raises OrcaError, as for a conflict."""
-    if state.schema < SchemaChange.SENT_FILES and (checkouts or any(map(files_labels, specs))):
-        raise NotAvailableError(explain_unfinished_upgrade(state, SchemaChange.SENT_FILES))
-
     if state.schema < SchemaChange.BUNDLE_LABELS and any(map(bundle_labels, specs)):
         raise NotAvailableError(explain_unfinished_upgrade(state, SchemaChange.BUNDLE_LABELS))
 

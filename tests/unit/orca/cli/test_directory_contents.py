@@ -16,7 +16,7 @@ from orca.commands import local_files
 from orca.commands.project_directories import Upload
 from orca.model.deploys.harm import HarmKind
 from orca.model.sources.directories import DirectoriesReply, ProjectDirectory
-from orca.model.sources.sent_files import Manifest, decode_manifest, files_labels
+from orca.model.sources.sent_files import Manifest, decode_manifest
 from orca.model.sources.variables import ProjectVariables, VariablesReply
 from tests.process.daemon.repository import Repository
 from tests.support.docker_compose import write_files
@@ -27,9 +27,8 @@ APP = "services: {web: {image: a, env_file: web.env, volumes: ['.:/app']}}"
 class NewProject:
     """A cluster that has nothing of the project."""
 
-    def __init__(self, *, updates_files=True):
+    def __init__(self):
         self.about_sources = self
-        self._updates_files = updates_files
 
     async def variables(self, _project):
         return VariablesReply(variables=ProjectVariables(is_complete=True), can_store_files=True)
@@ -37,7 +36,7 @@ class NewProject:
     async def directories(self, _project, request):
         paths = (posixpath.normpath(f"/projects/shop/{directory.relative}") for directory in request.directories)
         places = tuple(ProjectDirectory(path=path, is_new=True) for path in paths)
-        return DirectoriesReply(directories=places, updates_files=self._updates_files)
+        return DirectoriesReply(directories=places)
 
 
 def load(*paths, cluster=None, **options):
@@ -77,13 +76,6 @@ def test_outside_a_repository_only_env_files_are_untracked(tmp_path):
     given = load(tmp_path)
     assert ": .env, web.env;" in given.harms[0].text
     assert sent(given)[1] == {"compose.yaml", "dev.db"}
-
-
-def test_cluster_that_is_being_upgraded_gets_nothing_that_its_older_nodes_do_not_know(tmp_path):
-    write_files(tmp_path, {"compose.yaml": APP, "web.env": ""})
-    given = load(tmp_path, cluster=NewProject(updates_files=False))
-    assert not files_labels(given.specs[0])
-    assert given.seeds["/projects/shop"].checkout is None
 
 
 def test_read_only_directory_that_is_too_large_to_ship_still_arrives(tmp_path):

@@ -60,7 +60,7 @@ class Cluster:
 
     async def directories(self, _project, request):
         places = (ProjectDirectory(path=f"/projects/{asked.relative}", is_new=True) for asked in request.directories)
-        return DirectoriesReply(directories=tuple(places), updates_files=True, allows_host_files=True)
+        return DirectoriesReply(directories=tuple(places), allows_host_files=True)
 
     def deploy(self, checkout, *files, env_file="", name="", shell=None, yes=False, **options):
         """Return the texts of the harms."""

@@ -34,9 +34,7 @@ class Cluster:
             else:
                 fields = {"path": f"/projects/{asked.relative}", "is_new": "is_mounted" not in self._deployed}
             places.append(ProjectDirectory(**fields | self._deployed))
-        return DirectoriesReply(
-            directories=tuple(places), updates_files=True, allows_host_files=self._allows_host_files
-        )
+        return DirectoriesReply(directories=tuple(places), allows_host_files=self._allows_host_files)
 
 
 @pytest.fixture
