@@ -78,6 +78,7 @@ from consensus.state.records.services import (
     ScalingRecord,
     SecretPin,
     ServiceRecord,
+    container_key,
 )
 from consensus.state.schema_changes import SchemaChange
 from orca.model.deploys.requests import ChangeAction, ServiceChange
@@ -289,7 +290,11 @@ def _template_with_secrets(
     is_undo = record.current in others and record.rollout.state is not RolloutState.COMPLETED
     if is_undo and base is not None and base not in others and base.template.partition("+")[0] == entry.template:
         return base.template  # its replicas may still be serving
-    return f"{entry.template}+s{at}" if any(one.template == template for one in others) else template
+    if state.schema < SchemaChange.KEPT_CONTAINERS:
+        is_taken = any(other.template == template for other in others)
+    else:  # the retry of a failed deploy only restarts its containers, which would keep the earlier values
+        is_taken = any(container_key(other.template) == container_key(template) for other in others)
+    return f"{entry.template}+s{at}" if is_taken else template
 
 
 def is_up_to_date(record: ServiceRecord, spec: ServiceSpec) -> bool:

@@ -10,14 +10,16 @@ A container that is no longer kept is removed, and its files go to its successor
 """
 
 from collections.abc import Iterable
+from itertools import takewhile
 
 from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
+from consensus.state.queries.secrets.pins import Pins, pins_of, replica_pins
 from consensus.state.queries.services.succession import container_position, may_have_successor
-from consensus.state.records.services import KeptContainer, ServiceRecord
+from consensus.state.records.services import KeptContainer, RevisionRecord, ServiceRecord, container_key
 from consensus.state.schema_changes import SchemaChange
-from orca.model.ids import AllocationId, NodeId
+from orca.model.ids import AllocationId, NodeId, SpecRevision
 from orca.model.replicas.allocation import Allocation, DesiredStatus
 from orca.model.services.views import RolloutState
 from orca.model.units import WallMs
@@ -33,6 +35,8 @@ def keepable_replicas(state: ClusterState, record: ServiceRecord, replicas: Iter
     candidates = [replica for replica in replicas if _may_start_in_place(state, record, replica)]
     if not candidates:
         return []
+    unchanged_since = _unchanged_since(state, record)
+    candidates = [replica for replica in candidates if replica.revision >= unchanged_since]
 
     newest_ms: dict[NodeId | int, WallMs] = {}
     for replica in state.allocation_table.of_service(record.id).values():
@@ -44,6 +48,20 @@ def keepable_replicas(state: ClusterState, record: ServiceRecord, replicas: Iter
         for replica in candidates
         if newest_ms.get(container_position(record.spec, replica), 0) <= replica.created_at_ms
     ]
+
+
+def _unchanged_since(state: ClusterState, record: ServiceRecord) -> SpecRevision:
+    """Return the revision since which the service has had the same container, with the same secrets in it.
+
+    An earlier container may have the same key and yet other secrets, as after a removal or a rotation.
+    """
+
+    def container_of(revision: RevisionRecord) -> tuple[str, Pins]:
+        return container_key(revision.template), replica_pins(revision.spec, pins_of(state, revision))
+
+    present = container_of(record.current)
+    *_, oldest = takewhile(lambda revision: container_of(revision) == present, reversed(record.revisions))
+    return oldest.revision
 
 
 def _may_start_in_place(state: ClusterState, record: ServiceRecord, replica: Allocation) -> bool:

@@ -111,7 +111,10 @@ class Cluster:
 
     def restart_in_place(self, service: str) -> Outcome:
         """Like `orca restart`, whereas `restart` is `orca restart --fresh`."""
-        template = restarted_template(self.state, self.state.services[service].current.template, f"n{self.index}")
+        record = self.state.services.get(ServiceId(service))
+        template = restarted_template(
+            self.state, "none" if record is None else record.current.template, f"n{self.index}"
+        )
         return self.apply(RestartService(service=ServiceId(service), template=template, **self._stamp()))
 
     def roll_back(self, service: str, to: int) -> Outcome:

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from consensus.state.commands import DeleteSecrets, DropDataKey, PutDataKey, PutServices, SpecEntry
 from consensus.state.handlers.deploys.revisions import REVISIONS_KEPT
 from consensus.state.queries.secrets.pins import allocation_pins
+from consensus.state.records.services import container_key
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
 from node.cluster.secrets import SecretControl, SecretValues
 from node.cluster.secrets.key_rotation import KeyRotation
@@ -293,6 +294,18 @@ async def test_upgrade_replaces_no_replica_and_protects_older_revisions():
     assert [one.id for one in site.copies()] == [old]
 
 
+def test_failed_deploy_that_is_repeated_with_another_value_gets_a_new_container():
+    site = Site.running()
+    site.ship(user(image="web:2"), key=b"bad")
+    (failed,) = (replica for replica in site.copies() if site.value_of(replica) == {KEY: b"bad"})
+
+    site.ship(user(image="web:2"), key=b"two")
+
+    assert site.value_of(site.replica()) == {KEY: b"two"}
+    assert site.replica().id != failed.id
+    assert container_key(site.replica().template) != container_key(failed.template)
+
+
 @pytest.mark.medium
 @pytest.mark.parametrize("seed", range(20))
 async def test_replica_keeps_the_value_it_started_with_through_random_changes(seed):
@@ -312,7 +325,7 @@ async def test_replica_keeps_the_value_it_started_with_through_random_changes(se
             case 5:
                 site.roll_back(spec.id, rng.randrange(1, 10))
             case _:
-                rng.choice([site.restart, site.stop, site.start, site.remove])(spec.id)
+                rng.choice([site.restart, site.restart_in_place, site.stop, site.start, site.remove])(spec.id)
         rng.choice([site.settle, site.think_all])()
         for one in site.state.allocations.values():
             if one.desired is DesiredStatus.RUNNING:
