@@ -23,9 +23,13 @@ SAY_ENVIRONMENT = """(module
     (i32.store (i32.const 68) (i32.const 26))
     (i32.store (i32.const 72) (i32.const 16384))
     (i32.store (i32.const 76) (i32.load (i32.const 4)))
-    (drop (call $write (i32.const 2) (i32.const 72) (i32.const 1) (i32.const 80)))
     (drop (call $write (i32.const 1) (i32.const 64) (i32.const 2) (i32.const 80)))))
 """
+LOG_ENVIRONMENT = SAY_ENVIRONMENT.replace(
+    "(drop (call $write",
+    "(drop (call $write (i32.const 2) (i32.const 72) (i32.const 1) (i32.const 80))) (drop (call $write",
+)
+"""Also writes the environment, which has the request's query, to its log."""
 SERVICE = """[[service]]
 name = "told"
 runtime = "wasm"
@@ -54,7 +58,7 @@ def test_worker_gets_its_replicas_secrets_but_cannot_vote_or_admit_nodes(tmp_pat
             worker.start()
             until(lambda: "w1" in known_nodes(founder), "the worker is known", SETTLE_S)
             worker.cli("secrets", "set", "password", stdin=b"hunter2").good()
-            (tmp_path / "told.wat").write_text(SAY_ENVIRONMENT)
+            (tmp_path / "told.wat").write_text(LOG_ENVIRONMENT)
             (tmp_path / "service.toml").write_text(SERVICE)
             founder.cli("deploy", str(tmp_path / "service.toml")).good()
             for node in (worker, founder):
