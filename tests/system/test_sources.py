@@ -30,7 +30,7 @@ services:
     environment:
       SECRET_KEY: ${{SECRET_KEY}}
       ADMIN_PASSWORD: ${{ADMIN_PASSWORD:-admin}}
-    volumes: ["./config:/etc/app", "./data:/data"]
+    volumes: ["./config:/etc/app", "./data:/data", "./banner:/etc/banner"]
     expose: ["80"]
     stop_grace_period: 1s
     x-orca: {{domain: {DOMAIN}}}
@@ -57,6 +57,7 @@ HTTPServer(("", int(open("/etc/app/port").read())), Shop).serve_forever()
 """,
     "config/port": "80\n",
     "config/title": "Shop\n",
+    "banner": "Welcome\n",
     ".gitignore": ".env\ndata\n",
     ".dockerignore": ".env\ndata\n",
     ".env": "SECRET_KEY=made-up-key-123\nADMIN_PASSWORD=made-up-word-456\n",
@@ -195,6 +196,18 @@ def test_tracked_file_is_updated_in_the_pool_and_in_a_preview(cluster, shop):
     shop.check()
 
 
+def test_preview_mentions_a_single_file_only_once_the_app_has_written_to_it(cluster, shop):
+    def preview_output():
+        said = shop.deploy("bob", "-p", "pr", "--data-from", "shop", "--env-file", "ann/.env")
+        assert cluster.orca("exec", "pr/web", "--", "cat", "/etc/banner").out == "Welcome\n"
+        cluster.orca("down", "pr", "--volumes", "--yes")
+        return said
+
+    assert "banner" not in preview_output()
+    cluster.orca("exec", WEB, "--", "sh", "-c", "echo Closed >/etc/banner")
+    assert "pr/web gets /etc/banner from the release, without what shop has written" in preview_output()
+
+
 def test_files_go_to_the_node_that_runs_the_service(cluster, shop):
     shop.shell("mkdir -p media/files; head -c 20000000 /dev/zero >media/files/film")
     service = {"image": WEB_IMAGE, "command": "sleep 999", "volumes": ["./files:/files"], "stop_grace_period": "0s"}
@@ -204,7 +217,8 @@ def test_files_go_to_the_node_that_runs_the_service(cluster, shop):
     assert " 20000000 " in cluster.orca("exec", "media/player", "--", "ls", "-l", "/files/film").out
 
     shop.shell("echo short >media/files/film")
-    cluster.hosts[0].terminal.orca("deploy", "media").good()
+    assert "not in git, and so may be data: ./files/film" in cluster.hosts[0].terminal.orca("deploy", "media").err
+    cluster.hosts[0].terminal.orca("deploy", "media", "--yes").good()
     assert cluster.orca("exec", "media/player", "--", "cat", "/files/film").out == "short\n"
     cluster.orca("exec", "media/player", "--", "sh", "-c", "echo recorded >/files/film")
     shop.shell("echo long >media/files/film")

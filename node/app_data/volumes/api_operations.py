@@ -9,7 +9,7 @@ from consensus.driver import ReplicaDriver
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import AcceptEmptyVolumes, ReserveVolumes
 from consensus.state.handlers.volumes.locations import give_up_losses, reserve_volumes
-from consensus.state.queries.volumes.groups import is_inside
+from consensus.state.queries.volumes.groups import is_inside, owners
 from consensus.state.queries.volumes.locations import describe_losses, losses_of
 from consensus.state.schema_changes import SchemaChange
 from node.app_data.volumes.bind_path_inspection import Findings
@@ -19,16 +19,17 @@ from node.app_data.volumes.project_directories import DirectoryFinder
 from node.app_data.volumes.scaling_checks import review_scaling
 from node.app_data.volumes.seeding import SeedRequest
 from node.app_data.volumes.sent_files.deploy_review import AskNode, review_files
+from node.app_data.volumes.sent_files.messages import ReviewRequest
 from node.app_data.volumes.sent_files.written_files import unwritten_paths, with_unwritten_files
 from node.core.state.proposer import raise_if_rejected
 from node.runtime.bind_source_inspection import PathInfo
-from orca.errors import ConflictError, InvalidRequestError
+from orca.errors import ConflictError, InvalidRequestError, NodeUnreachableError
 from orca.model.access.roles_and_ca_states import Author
 from orca.model.ids import BlobDigest, NodeId, ProjectName, RequestId, ServiceId, display_name
 from orca.model.sources.directories import NO_FILES, DirectoriesReply, DirectoriesRequest, Seed, SentBlob
 from orca.model.sources.sent_files import files_labels
 from orca.model.spec.service import ServiceSpec
-from orca.model.volumes.storage import local_volumes, pinned_volumes, volumes_of
+from orca.model.volumes.storage import Volume, local_volumes, pinned_volumes, volumes_of
 from orca.timing.clock_rng_ids import Clock
 
 
@@ -119,6 +120,18 @@ class StorageService:
         if seed.digest not in {NO_FILES, *recorded}:
             raise _overtaken_error(path)
         return False  # its tracked files are updated like those of any other directory
+
+    async def may_be_written(self, file: Volume) -> bool:
+        """Return whether an app has written to a single file that is data, or its node cannot say. Raises OrcaError."""
+        request = ReviewRequest(project=file.project, place=file.path, manifests=(), is_about_writes=True)
+        for node in owners(self._replica.state.volumes[file.id]):
+            try:
+                response = await self._files.review(node, request)
+            except NodeUnreachableError:
+                return True
+            if response.is_written:
+                return True
+        return False
 
     async def missing_paths(self, paths: Sequence[str]) -> list[str]:
         """Return those of the host `paths` that no live node has."""

@@ -30,7 +30,7 @@ from node.services.deploys.plan import DeployPlan
 from node.services.deploys.reach import Reach
 from node.services.deploys.uploads import Uploads
 from node.services.network_requirements import check_cluster_addresses
-from node.services.previews.data import RemotePlan, with_data
+from node.services.previews.data import RemotePlan, with_data, with_file_warnings
 from node.services.previews.preparation import PreparedDeploy, prepare_deploy
 from node.services.restores.undone_warnings import undone_by_deploy
 from node.services.settings_files import choose_mounts
@@ -106,6 +106,7 @@ class DeployPlanner:
         prepared = prepared._replace(request=self._with_write_protection(images.request))
         if not is_dry_run:
             prepared = await with_data(self.sources, prepared, remote)
+            prepared = await with_file_warnings(self.replica.state, prepared, self.storage.may_be_written)
 
         request = prepared.request
         storage = await self.storage.plan(request.specs, request.seeds, is_confined=bool(deployer.projects))

@@ -17,10 +17,10 @@ from node.services.previews.preparation import PreparedDeploy, check_budget
 from orca.errors import ConflictError, InvalidRequestError, NotFoundError
 from orca.messages.times import format_time
 from orca.model.failover.views import HISTORY_SETTING
-from orca.model.ids import ProjectName
+from orca.model.ids import ProjectName, display_name, service_id
 from orca.model.restores.views import RestorePlan, RestoreRequest, SourceKind
 from orca.model.spec.service import ServiceSpec
-from orca.model.volumes.storage import pinned_volumes
+from orca.model.volumes.storage import Volume, pinned_volumes
 
 CLOCK_SKEW_MS: Final = 60_000
 RemotePlan = Callable[[ProjectName, RestoreRequest], Awaitable[RestorePlan]]
@@ -82,9 +82,42 @@ def _wanted_volumes(
             if others:
                 warnings.append(f"volume {volume} gets only the data of replica {first.item} of {first.origin}")
 
-    if unused := sorted(offered.keys() - on_every_node):
+    from_release = {file.name for _, file in _files_from_release(state, entry, specs)}
+    if unused := sorted(offered.keys() - on_every_node - from_release):
         warnings.append(f"not copied, because no service of the preview writes to them: {', '.join(unused)}")
     return wanted, warnings
+
+
+async def with_file_warnings(
+    state: ClusterState, deploy: PreparedDeploy, may_be_written: Callable[[Volume], Awaitable[bool]]
+) -> PreparedDeploy:
+    """Add a warning for each single file that a new preview gets without the source's writes. Raises OrcaError."""
+    entry = deploy.entry
+    if entry is None or entry.sources is None:
+        return deploy
+
+    warnings = list(deploy.warnings)
+    for spec, file in _files_from_release(state, entry, deploy.request.specs):
+        if await may_be_written(file):
+            warnings.append(
+                f"{display_name(spec.id)} gets {file.mount.target} from the release, without what {entry.source} has "
+                "written to it; a preview has the data of directories and volumes only"
+            )
+    return deploy._replace(warnings=tuple(warnings))
+
+
+def _files_from_release(
+    state: ClusterState, entry: PreviewEntry, specs: Sequence[ServiceSpec]
+) -> list[tuple[ServiceSpec, Volume]]:
+    """Return the single files that are data in the source, each with the preview's service that has its own copy."""
+    found = []
+    for spec in specs:
+        source = state.services.get(service_id(entry.source, spec.name))
+        copied = {mount.target for mount in spec.mounts if mount.content is not None and not mount.read_only}
+        for volume in () if source is None else pinned_volumes(source.spec):
+            if volume.path and volume.mount.target in copied and volume.id in state.volumes:
+                found.append((spec, volume))
+    return found
 
 
 def _pinned_names(specs: Iterable[ServiceSpec]) -> set[str]:

@@ -287,7 +287,7 @@ def test_backup_shows_its_progress_and_an_id_that_restores(cluster, page):
     page.go("/backups")
     page.click("Back up now")
     page.click("Back up", within="dialog")
-    page.see("dialog .work", "A backup began", "of 3")
+    page.see("dialog .work", "A backup began", "of 4")
     page.see_none("dialog")
     backup = page.see("tr", "Complete").split()[0]
     assert "blog/db" in cluster.orca("restore", "blog", "--at", backup, "--dry-run").out

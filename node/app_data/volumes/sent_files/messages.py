@@ -47,7 +47,8 @@ def describe_app_files(files: Collection[AppFile]) -> dict[str, str | None]:
 class ReviewRequest(msgspec.Struct, frozen=True, kw_only=True):
     """Asks about the encoded `manifests`, each at its place in `place`, and for the permissions of `directories`.
 
-    Services can write to the `writable` places.
+    Services can write to the `writable` places. With `is_about_writes`, it only asks whether an app has written to the
+    single file at `place`.
     """
 
     project: ProjectName
@@ -56,6 +57,7 @@ class ReviewRequest(msgspec.Struct, frozen=True, kw_only=True):
     equals_seed: bool = False
     directories: tuple[str, ...] = ()
     writable: tuple[str, ...] = ()
+    is_about_writes: bool = False
 
 
 class ReviewResponse(msgspec.Struct, frozen=True, kw_only=True):
@@ -76,6 +78,7 @@ class ReviewResponse(msgspec.Struct, frozen=True, kw_only=True):
     app_files: dict[str, str | None] = {}
     overwritten: FileList = FileList()
     erased: FileList = FileList()
+    is_written: bool = False
 
 
 _read_request: Final = reader(msgspec.msgpack.Decoder(ReviewRequest), "request to review files")

@@ -301,6 +301,9 @@ class FileUpdater:
 
     async def review(self, _peer: NodeId, request: ReviewRequest) -> ReviewResponse:
         """Return what an update to the files of `request` would do. Changes nothing. Raises OrcaError."""
+        if request.is_about_writes:
+            return ReviewResponse(is_written=await self.is_written(request.project, request.place))
+
         try:
             layers = [(place, await on_disk(decode_manifest, encoded)) for place, encoded in request.manifests]
         except ValueError as error:
