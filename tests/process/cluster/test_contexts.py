@@ -124,6 +124,7 @@ def first_node_down(laptop):
     return first
 
 
+@pytest.mark.long
 def test_silent_host_is_skipped_and_no_longer_tried_first(laptop, first_node_down):
     server = laptop.ssh.servers[first_node_down.host]
     server.send_signal(signal.SIGSTOP)
@@ -148,6 +149,7 @@ def test_host_of_another_cluster_is_not_used(laptop, first_node_down):
     login.symlink_to(first_node_down.data)
 
 
+@pytest.mark.long
 def test_removed_host_that_returns_is_forgotten(laptop, first_node_down):
     laptop.run("orca", "--node", ADDRESSES[1], "nodes", "rm", "n1", "--force")
     first_node_down.start()
@@ -158,6 +160,7 @@ def test_removed_host_that_returns_is_forgotten(laptop, first_node_down):
     first_node_down.kill()
 
 
+@pytest.mark.long
 def test_unknown_host_key_is_reported_for_every_node(laptop):
     (laptop.ssh.directory / "known_hosts").write_text("")
     assert laptop.run("orca", "ls", fails=True).count("host key verification failed") == 2

@@ -171,7 +171,7 @@ def test_down_with_volumes_fails_for_a_volume_that_a_container_still_refers_to(p
     assert f"deleted volume {name}/plain" in project.orca("down", name, "--volumes", "--yes").good().out
 
 
-@pytest.mark.medium
+@pytest.mark.long
 def test_adoption_keeps_every_kind_of_volume_through_updates_and_removal(project):
     everything = with_every_kind_of_volume(project)
     project.compose("up", "-d")

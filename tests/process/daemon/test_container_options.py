@@ -87,7 +87,7 @@ def test_failed_hook_fails_the_start(node):
     node.cli("rm", "hook/a", "--yes").good()
 
 
-@pytest.mark.medium
+@pytest.mark.long
 def test_image_keeps_its_own_init_and_cannot_supply_hooks(node):
     hook = json.dumps(json.dumps([{"command": ["sh", "-c", "echo > /hooked"]}]))
     image = ensure_image("orca-test-hooked:1", changes=[f"LABEL orca.post-start={hook}"])

@@ -167,6 +167,7 @@ def test_webhook_reaches_only_the_git_host_of_an_admin_and_none_that_it_redirect
     assert (len(set(host.requests)), internal.connections) == (1, 0)
 
 
+@pytest.mark.long
 def test_unchanged_image_costs_no_manifest_get(node, run, internal):
     text = image("always", f"{internal.address}/app:1")
     run("deploy", text, is_admin=True).good()

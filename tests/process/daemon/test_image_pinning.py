@@ -129,7 +129,7 @@ def test_every_later_start_runs_the_pinned_image_after_its_tag_moved(node, app):
     assert versions(node, app) == ["two"]
 
 
-@pytest.mark.medium
+@pytest.mark.long
 def test_api_hides_pins_in_specs_and_ignores_those_of_clients(node, app):
     app.source("one", more='VOLUME ["/b/", "/a//c"]\n')
     app.build(app.image)

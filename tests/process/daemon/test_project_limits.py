@@ -166,7 +166,13 @@ def released_cli(node, *args, stdin=b""):
     return Finished(args, done.returncode, done.stdout.decode(), done.stderr.decode())
 
 
-@pytest.mark.parametrize(("release", "source"), [(FIRST_RELEASE, "backup"), (RELEASE_0_1, "data directory")])
+@pytest.mark.parametrize(
+    ("release", "source"),
+    [
+        (FIRST_RELEASE, "backup"),
+        pytest.param(RELEASE_0_1, "data directory", marks=pytest.mark.long),
+    ],
+)
 def test_own_secrets_of_a_release_are_moved(release, source, receiver, tmp_path):
     address, paths = receiver
     old = {"PYTHONSAFEPATH": "1", "PYTHONPATH": str(export_commit(release))}

@@ -164,6 +164,7 @@ def test_push_keeps_the_compose_files_and_the_mounted_env_file_and_a_rollback_ke
     assert project.spec["env"] == PRODUCTION | {"MODE": "prod"}
 
 
+@pytest.mark.long
 def test_variables_are_set_before_the_first_push_and_changed_without_a_checkout(project):
     file = project.node.file("production.env", DOT_ENV)
     project.orca("secrets", "import", file, "--env", "--project", project.name).good()
@@ -229,6 +230,7 @@ def test_push_stops_before_it_resets_what_an_earlier_release_has_not_stored(proj
     assert PRODUCTION.items() - project.spec["env"].items() == {("RELEASE", "one"), ("LEVEL", "info")}
 
 
+@pytest.mark.long
 def test_push_goes_on_if_an_earlier_release_used_no_variable_or_came_from_git(project):
     project.deploy_as_earlier_release()
     project.edit("RELEASE: one", "RELEASE: two")

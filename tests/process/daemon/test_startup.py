@@ -90,6 +90,7 @@ def test_port_in_use_is_reported(listener: str) -> None:
         assert "Traceback" not in done.err
 
 
+@pytest.mark.long
 def test_invalid_settings_are_rejected_with_file_and_key() -> None:
     with running_node(needs_docker=False, start=False, config="api_prot = 1") as node:
         done = node.run_up()
@@ -142,6 +143,7 @@ def test_command_from_a_newer_release_stops_the_node_and_keeps_its_data_intact()
             assert state_in(before).services.keys() == {"default/hello"}
 
 
+@pytest.mark.long
 def test_full_store_rejects_changes_and_services_keep_running() -> None:
     with running_node(needs_docker=False, config="[store]\nmap_bytes_max = 1048576\n") as node:
         node.file("hello.wat", HELLO_WAT)

@@ -208,6 +208,7 @@ def test_untracked_files_of_a_checkout_on_the_server_stay_live_also_after_a_push
     assert site.read("web", "/certs/a.pem") == "renewed again"
 
 
+@pytest.mark.long
 def test_failed_job_leaves_the_serving_release_its_files(site):
     job = "    x-orca: {deploy: {before: [sh, /app/migrate.sh]}}\n"
     site.repository.commit({"compose.yaml": SITE + job, "migrate.sh": "true"})
@@ -221,6 +222,7 @@ def test_failed_job_leaves_the_serving_release_its_files(site):
     assert site.containers() == running
 
 
+@pytest.mark.long
 def test_automatic_rollback_runs_the_earlier_files(site):
     site.repository.commit({"compose.yaml": SITE + "    deploy: {update_config: {failure_action: rollback}}\n"})
     site.push().good()
@@ -230,6 +232,7 @@ def test_automatic_rollback_runs_the_earlier_files(site):
     assert site.read("web", "/tmp/page") == "one"
 
 
+@pytest.mark.long
 def test_mounts_inside_the_directory_get_their_files_and_only_their_services_restart(site):
     def service(name, *mounts):
         return f"  {name}: {{image: '{WEB_IMAGE}', stop_grace_period: 0s, volumes: {list(mounts)}}}\n"
@@ -273,6 +276,7 @@ def test_directory_of_an_earlier_release_is_adopted_only_if_its_files_are_equal(
     assert site.read("web", "/tmp/page") == "one"
 
 
+@pytest.mark.long
 def test_manuals_command_gets_an_outdated_directory_of_an_earlier_release_going(site):
     shutil.copytree(site.repository.path, site.server, ignore=shutil.ignore_patterns(".git"))
     site.node.cli("deploy", "-p", site.name, "-", stdin=SITE.replace(".:/app", f"{site.server}:/app").encode()).good()
@@ -286,6 +290,7 @@ def test_manuals_command_gets_an_outdated_directory_of_an_earlier_release_going(
     assert site.read("web", "/tmp/page") == "two"
 
 
+@pytest.mark.long
 def test_directory_without_its_marker_or_its_services_is_still_updated(site):
     site.push().good()
     os.removexattr(site.server, MARKER_ATTRIBUTE)  # as after a restore from a backup

@@ -149,6 +149,7 @@ def test_scheme_is_https_behind_tls_and_a_client_cannot_claim_it(node):
     assert claimed.json()["scheme"] == "Scheme_Http"
 
 
+@pytest.mark.long
 def test_request_body_above_10_mib_is_streamed(node):
     body = os.urandom(12 * 2**20)
     seen = node.through_proxy("/py/request", body=body, timeout_s=200).json()
@@ -320,6 +321,7 @@ def test_guests_that_loop_sleep_or_wait_are_ended_at_their_time_limit(node, upst
     assert "abandoned" not in node.cli("logs", "hasty").good().out
 
 
+@pytest.mark.long
 def test_guests_that_exhaust_memory_fail_alone(node):
     assert node.through_proxy("/small/eat").status == 500
     assert logged(node, "small", "MemoryError")
@@ -327,6 +329,7 @@ def test_guests_that_exhaust_memory_fail_alone(node):
     assert call(node, "small") == "Hello from Python"
 
 
+@pytest.mark.long
 def test_services_waiting_on_a_slow_upstream_stall_no_others(node, upstreams):
     """Five replicas with all 16 of their requests blocked."""
     server, count = upstreams.slow, 16 * len(SLOW)

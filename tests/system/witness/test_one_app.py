@@ -91,6 +91,7 @@ def test_release_keeps_the_comments_and_a_restore_returns_to_before_it_and_is_un
     site.check_integrity()
 
 
+@pytest.mark.long
 def test_image_that_empties_a_table_only_in_production_is_undone(cluster, servers, site, monkeypatch):
     monkeypatch.setattr(site, "timeout_s", DOWNTIME_S)
     with site.visitors, site.visitors.without_errors():

@@ -104,6 +104,7 @@ def imported(module: tidy.Module) -> Iterator[str]:
                 yield top
 
 
+@pytest.mark.medium
 def test_every_package_that_is_imported_is_declared(all_modules) -> None:
     """One that only came along with another one would vanish with it."""
     owners = packages_distributions()

@@ -55,5 +55,6 @@ def test_injected_bug_is_caught(name):
     assert found.seed is not None, found
 
 
+@pytest.mark.medium
 def test_a_seed_replays_exactly():
     assert digests_under_another_hash_seed(failover, [3]) == [run(3).digest]

@@ -34,5 +34,6 @@ def test_injected_bug_is_caught(name):
     assert found.checker == "durability", found
 
 
+@pytest.mark.medium
 def test_a_seed_replays_exactly():
     assert digests_under_another_hash_seed(postgres, [3]) == [postgres.run(3).digest]

@@ -47,6 +47,7 @@ def test_regression_seed_passes(pin: Pin) -> None:
     assert report.violations == [], replay_command(report)
 
 
+@pytest.mark.medium
 def test_same_seed_gives_the_same_trace_whatever_the_hashes() -> None:
     seeds = (3, 11)
     digests = [str(raft.run(seed).digest) for seed in seeds]

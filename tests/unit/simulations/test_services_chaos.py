@@ -41,6 +41,7 @@ def test_regression_seed_passes(pin: ServicesPin) -> None:
     assert report.violations == [], replay_command(report)
 
 
+@pytest.mark.medium
 def test_trace_reports_events_without_affecting_the_run() -> None:
     lines: list[str] = []
     plan = ServicesPlan(nodes=3, services=2, chaos_s=10, mood=only_faults(FAULTS, deploy=3.0, crash=4.0))

@@ -34,6 +34,7 @@ def test_same_seed_gives_the_same_trace_whatever_the_hashes():
     assert digests_under_another_hash_seed(volumes, seeds) == [str(volumes.run(seed).digest) for seed in seeds]
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     ("amounts", "figure"),
     [

@@ -443,6 +443,7 @@ def test_preview_shows_placements_and_reasons_for_blocked_replicas() -> None:
     assert preview(world.state, build_node_table(world.state, ObservedState()), spec, 1)[0].reason == "no node is alive"
 
 
+@pytest.mark.medium
 def test_planning_a_thousand_services_does_not_scan_all_replicas_for_each() -> None:
     """Counts work instead of time: the replicas are passed over a fixed number of times a plan."""
     world = World(nodes=(make_node("a"),))

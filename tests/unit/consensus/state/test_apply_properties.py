@@ -341,7 +341,7 @@ def applied_after_their_preconditions() -> list[type]:
     return [Autoscale, DeleteSecrets, AdoptDomain, ClaimNotifications, ReencryptSecrets, MoveSecret, RollbackProject]
 
 
-@pytest.mark.medium
+@pytest.mark.long
 def test_every_command_kind_is_generated_and_applied() -> None:
     kinds = get_args(Command)
     drawn: Counter[type] = Counter()

@@ -236,6 +236,7 @@ def test_quiet_group_sends_a_ping_and_an_ack_a_second_each() -> None:
     assert (world.packets - before) / 600 == pytest.approx(2.0, rel=0.1)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("seed", range(3))
 def test_fast_profile_has_no_false_deaths_while_a_quarter_stalls(seed: int) -> None:
     """Stalls of up to two seconds: what the fast profile promises to sit out."""

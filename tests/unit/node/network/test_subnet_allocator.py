@@ -41,6 +41,7 @@ async def allocators(whole, count=2, silent=()):
     return [SubnetAllocator(node, IPv4Network(whole), proposer, drop_stale_routes) for node in state.nodes]
 
 
+@pytest.mark.medium
 async def test_250_projects_fit_on_each_node_outside_the_routes_of_the_host(routes):
     routes.append(IPv4Network("10.48.0.0/13"))
     taken = []

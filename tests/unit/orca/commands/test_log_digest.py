@@ -80,6 +80,7 @@ def test_traceback_is_one_kind() -> None:
     assert [(one.count, one.line) for one in digest.kinds] == [(3, trace[0]), (3, trace[3])]
 
 
+@pytest.mark.medium
 def test_hundred_thousand_lines_take_little_time_and_bounded_memory() -> None:
     words = ["alpha", "beta", "gamma", "delta", "eta", "theta", "iota", "kappa", "mu", "nu", "xi", "pi"]
 

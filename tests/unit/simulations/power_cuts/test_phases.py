@@ -50,11 +50,11 @@ def story_of(kind, is_failing, phase, victim, moment, returns, *, seed):
 
 
 def length_of(is_failing, phase, victim, moment, returns):
-    """Return the shortest run with a case. A short one loses the leader and the owner once in each phase."""
+    """Return the shortest run with a case. CI loses the leader and the owner once in each phase."""
     if moment != "middle" or victim not in {Victim.LEADER, Victim.OWNER}:
         return pytest.mark.long
-    is_short = returns == "late" and not phase.has_ended and is_failing == (phase in WAY_BACK)
-    return pytest.mark.short if is_short else pytest.mark.medium
+    is_in_ci = returns == "late" and is_failing == (phase in WAY_BACK)
+    return pytest.mark.medium if is_in_ci else pytest.mark.long
 
 
 def cases():

@@ -61,6 +61,7 @@ async def test_stop_ends_a_command_that_loops_or_sleeps(subject: WasmSubject, so
         assert (await runtime.status(workload.allocation)).exit_code == 143
 
 
+@pytest.mark.long
 async def test_command_that_prints_100_mb_leaves_a_bounded_log(subject: WasmSubject) -> None:
     workload = subject.workload(guests.flooding(100))
     log = LogSpec(file_bytes_max=Bytes(200_000), files_max=2)
@@ -115,6 +116,7 @@ async def prepare_in_new_runtime(subject: WasmSubject, content: str) -> int:
     return compilations(runtime)
 
 
+@pytest.mark.long
 async def test_machine_code_is_cached_privately_and_a_corrupt_file_is_compiled_again(subject: WasmSubject) -> None:
     assert await prepare_in_new_runtime(subject, guests.ECHO) == 1
     assert await prepare_in_new_runtime(subject, guests.ECHO) == 0

@@ -114,6 +114,7 @@ async def restart_voter(feeds, voter):
     await until(lambda: voter.driver.is_leader, "it leads")
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("is_same_term", [False, True])
 @pytest.mark.parametrize("new_writes", [0, 3, 6])
 @pytest.mark.parametrize("is_released", [False, True])

@@ -376,6 +376,7 @@ def test_ten_thousand_streams_opened_and_abandoned_end_the_session_and_leave_not
     assert len(pair.b.streams) <= Limits().opens_per_s
 
 
+@pytest.mark.medium
 def test_stream_flood_is_rejected_and_then_disconnected() -> None:
     pair = greeted()
     for number in range(1, 20_001, 2):
