@@ -13,7 +13,7 @@ from consensus.state.queries.services.succession import is_same_container, keeps
 from node.feature import NodeContext
 from node.mesh.rpc import ask_all
 from node.runtime.docker import DockerRuntime
-from node.runtime.sqlite_log import LOG_SUFFIXES
+from node.runtime.sqlite_log import LOG_SUFFIXES, RETIRED_SUFFIX
 from node.workloads.own_files import layers
 from node.workloads.own_files.policy import SavedLayer, nodes_to_ask, restored_targets, starts_beside_predecessor
 from node.workloads.own_files.saved_layers import SavedLayers
@@ -189,4 +189,4 @@ def retire_logs(layer: Path, target: str) -> None:
     absent = (FileNotFoundError, NotADirectoryError, safe_paths.UntrustedLinkError)
     for name in (path.name + suffix for suffix in LOG_SUFFIXES):
         with suppress(*absent), safe_paths.Directory(path.parent) as parent:
-            os.rename(name, f"{name}.before-restore", src_dir_fd=parent.descriptor, dst_dir_fd=parent.descriptor)
+            os.rename(name, name + RETIRED_SUFFIX, src_dir_fd=parent.descriptor, dst_dir_fd=parent.descriptor)

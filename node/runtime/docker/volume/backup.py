@@ -27,7 +27,7 @@ from node.runtime.docker.errors import DockerApiError, as_error
 from node.runtime.docker.ownership import LABEL_ALLOCATION, LABEL_CLUSTER, LABEL_NODE
 from node.runtime.docker.running_containers import running_writers
 from node.runtime.docker.volume.legacy_anonymous import keep_image_volumes
-from node.runtime.docker.volume.sqlite_logs import fetch_log
+from node.runtime.docker.volume.sqlite_logs import fetch_log, retire_logs
 from node.runtime.docker.volume.volumes import EngineName, ReleaseVolume, Volumes
 from node.runtime.single_file_archive import archive_of_file, has_single_file, is_sqlite_file, restore_file
 from node.runtime.volume_identity import UNLABELLED, Fingerprint
@@ -368,7 +368,12 @@ class DockerBindData(DockerVolumeData):
             raise ConflictError(f"{name} is a directory with files, but the backup is that of a single file")
         if await self._writers_of(name):
             raise ConflictError(f"a running container writes to {name}", hint="`docker ps` lists them; stop it first")
-        await trio.to_thread.run_sync(restore_file, spool, await self.sources.resolve(name))
+        path = await self.sources.resolve(name)
+        try:
+            await self._calls.change("retire_sqlite_logs", name, partial(retire_logs, str(path), self.spool_dir))
+        except DockerApiError as refusal:
+            raise as_error(refusal, f"set the SQLite log of {name} aside") from refusal
+        await trio.to_thread.run_sync(restore_file, spool, path)
 
     @asynccontextmanager
     async def _mounted(self, name: str) -> AsyncGenerator[str]:

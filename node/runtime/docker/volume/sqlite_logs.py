@@ -1,13 +1,15 @@
-"""Fetch the logs of a SQLite database that is mounted as a single file. They are beside it, in the container."""
+"""The logs of a SQLite database that is mounted as a single file. They are beside it, in the container."""
 
+import posixpath
 import shutil
 import tarfile
 from pathlib import Path
 from tempfile import TemporaryFile
 from typing import IO, TYPE_CHECKING
 
+from node.runtime.docker.ownership import LABEL_ALLOCATION
 from node.runtime.docker.running_containers import running_writers
-from node.runtime.sqlite_log import JOURNAL_MAGIC
+from node.runtime.sqlite_log import JOURNAL_MAGIC, LOG_SUFFIXES, RETIRED_SUFFIX
 from orca.errors import ConflictError
 
 if TYPE_CHECKING:
@@ -41,14 +43,41 @@ def fetch_log(source: str, log: IO[bytes], spool_dir: Path | None, client: docke
     return True
 
 
-def _download(client: docker.APIClient, container: str, path: str, target: IO[bytes], spool_dir: Path | None) -> bool:
-    """Return whether `path` is a file with any content."""
+def retire_logs(source: str, spool_dir: Path | None, client: docker.APIClient) -> None:
+    """Set aside the logs that stopped replicas have for `source`, which would corrupt a restored file. Blocks."""
+    for container in client.containers(all=True, filters={"label": LABEL_ALLOCATION}):
+        for mount in container.get("Mounts") or ():
+            if mount.get("Source") == source and mount.get("RW"):
+                for suffix in LOG_SUFFIXES:
+                    _retire(client, container["Id"], mount["Destination"] + suffix, spool_dir)
+
+
+def _retire(client: docker.APIClient, container: str, path: str, spool_dir: Path | None) -> None:
+    """The engine cannot rename a file, so this copies the log and leaves an empty one, which SQLite ignores."""
+    with TemporaryFile(dir=spool_dir) as log, TemporaryFile(dir=spool_dir) as archive:
+        member = _download(client, container, path, log, spool_dir)
+        if member is None:
+            return
+
+        log.seek(0)
+        with tarfile.open(fileobj=archive, mode="w") as tar:
+            tar.addfile(member.replace(name=member.name + RETIRED_SUFFIX), log)
+            member.size = 0
+            tar.addfile(member)
+        archive.seek(0)
+        client.put_archive(container, posixpath.dirname(path), archive)
+
+
+def _download(
+    client: docker.APIClient, container: str, path: str, target: IO[bytes], spool_dir: Path | None
+) -> tarfile.TarInfo | None:
+    """Copy the file at `path` into `target` and return its header; None unless it is a file with any content."""
     import docker.errors
 
     try:
         chunks, _ = client.get_archive(container, path)
     except docker.errors.NotFound:
-        return False
+        return None
 
     with TemporaryFile(dir=spool_dir) as archive:
         archive.writelines(chunks)
@@ -58,4 +87,4 @@ def _download(client: docker.APIClient, container: str, path: str, target: IO[by
             content = tar.extractfile(member) if member is not None and member.isreg() and member.size else None
             if content is not None:
                 shutil.copyfileobj(content, target)
-    return content is not None
+    return None if content is None else member
