@@ -332,7 +332,7 @@ def test_backup_of_a_pool_has_all_its_volumes_from_one_instant(cluster, sites):
     host.orca("backup", "repository", "/srv/pooled", *manual).good()
     with blog.visitors, blog.visitors.without_errors():
         parts = [part for part in host.json("backup", "now")["made"]["parts"] if part["kind"] == "volume"]
-    assert [(part["method"], part["until_ms"]) for part in parts] == [("snapshot", parts[0]["until_ms"])] * 2
+    assert [(part["method"], part["until_ms"]) for part in parts] == [("snapshot", parts[0]["until_ms"])] * 3
     (trial,) = host.json("backup", "verify", "blog/db")["verifications"]
     assert "passed CHECK TABLE" in trial["note"], trial
     host.orca("backup", "repository", "off").good()
