@@ -18,7 +18,7 @@ tests, the fast files, and a worker that ends before the others.
 """
 SLOW_S = 10
 CI_BUDGET_S = 25 * 60
-CI_SETUP_S = 150
+CI_SETUP_S = 100
 """An allowance for what `.ci/run` does before the tests: two installations and the demo."""
 
 

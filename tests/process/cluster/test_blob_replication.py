@@ -2,9 +2,13 @@
 
 import hashlib
 
+import pytest
+
 from tests.support.local_cluster import SETTLE_S, Cluster
 from tests.support.service_files import HELLO_WAT
 from tests.support.waiting import until
+
+pytestmark = pytest.mark.long
 
 SERVICE = """[[service]]
 name = "hello"

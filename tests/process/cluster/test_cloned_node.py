@@ -7,6 +7,8 @@ import pytest
 from tests.support.local_cluster import Peer, running_cluster
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.long
+
 
 def copy_of(node, directory):
     shutil.copytree(node.data, directory / "data", ignore=shutil.ignore_patterns("*.sock"))
@@ -80,7 +82,6 @@ def test_clone_stops_and_raises_an_alert_but_a_moved_node_starts(tmp_path):
         until(lambda: "went on without changes" in first.cli("events").good().out, "the loss is reported")
 
 
-@pytest.mark.long
 def test_clone_of_a_single_node_stops_before_it_rejoins(tmp_path):
     with running_cluster(1) as cluster:
         (original,) = cluster.nodes

@@ -21,7 +21,11 @@ from tests.support.other_systems import simulate
 from tests.support.paths import ROOT
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.steps, pytest.mark.skipif(not Path(SSHD).exists(), reason="needs openssh-server")]
+pytestmark = [
+    pytest.mark.steps,
+    pytest.mark.skipif(not Path(SSHD).exists(), reason="needs openssh-server"),
+    pytest.mark.long,
+]
 HOSTS = ("127.0.0.1", "127.0.0.2", "127.0.0.3")
 ADDRESSES = [f"ssh://{host}/proc/self/cwd/api.sock" for host in HOSTS]
 """The same path is another socket on each host."""
@@ -83,7 +87,6 @@ def test_deploy_logs_in_once_and_learns_every_node(laptop):
     assert laptop.nodes() == dict(zip(("n1", "n2", "n3"), ADDRESSES, strict=True))
 
 
-@pytest.mark.long
 def test_commands_of_the_shell_share_its_login(laptop):
     before = laptop.ssh.logins()
     assert "hello" in laptop.run("orca", "--node", ADDRESSES[0], "shell", "-c", "ps hello && scale hello=1")
@@ -91,7 +94,6 @@ def test_commands_of_the_shell_share_its_login(laptop):
     assert f"n3 at {ADDRESSES[2]}" in laptop.run("orca", "shell", "-c", "use n2 && use n3")
 
 
-@pytest.mark.long
 def test_git_push_uses_the_context(laptop, tmp_path):
     project = shutil.copytree(ROOT / "orca/examples/hello", tmp_path / "shop")
     (project / "service.toml").write_text((project / "service.toml").read_text().replace('"/hello"', '"/shop"'))
@@ -124,7 +126,6 @@ def first_node_down(laptop):
     return first
 
 
-@pytest.mark.long
 def test_silent_host_is_skipped_and_no_longer_tried_first(laptop, first_node_down):
     server = laptop.ssh.servers[first_node_down.host]
     server.send_signal(signal.SIGSTOP)
@@ -149,7 +150,6 @@ def test_host_of_another_cluster_is_not_used(laptop, first_node_down):
     login.symlink_to(first_node_down.data)
 
 
-@pytest.mark.long
 def test_removed_host_that_returns_is_forgotten(laptop, first_node_down):
     laptop.run("orca", "--node", ADDRESSES[1], "nodes", "rm", "n1", "--force")
     first_node_down.start()
@@ -160,13 +160,11 @@ def test_removed_host_that_returns_is_forgotten(laptop, first_node_down):
     first_node_down.kill()
 
 
-@pytest.mark.long
 def test_unknown_host_key_is_reported_for_every_node(laptop):
     (laptop.ssh.directory / "known_hosts").write_text("")
     assert laptop.run("orca", "ls", fails=True).count("host key verification failed") == 2
 
 
-@pytest.mark.long
 def test_https_context_with_one_address_learns_the_others(laptop):
     _, second, third = laptop.cluster.nodes
     ca = second.file("ca.pem", second.cli("ca", "show", "--pem").good().out)

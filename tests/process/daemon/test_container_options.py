@@ -33,7 +33,6 @@ def get(node, service, *names):
     return inside(node, service, script).split()
 
 
-@pytest.mark.medium
 def test_options_take_effect(node):
     denied = {"names": ["mkdir", "mkdirat"], "action": "SCMP_ACT_ERRNO"}
     node.file("opts/deny.json", json.dumps({"defaultAction": "SCMP_ACT_ALLOW", "syscalls": [denied]}))
@@ -87,7 +86,6 @@ def test_failed_hook_fails_the_start(node):
     node.cli("rm", "hook/a", "--yes").good()
 
 
-@pytest.mark.long
 def test_image_keeps_its_own_init_and_cannot_supply_hooks(node):
     hook = json.dumps(json.dumps([{"command": ["sh", "-c", "echo > /hooked"]}]))
     image = ensure_image("orca-test-hooked:1", changes=[f"LABEL orca.post-start={hook}"])
@@ -101,7 +99,6 @@ def test_image_keeps_its_own_init_and_cannot_supply_hooks(node):
     assert inside(node, "image/a", "cat /pid /hooked") == "1"
 
 
-@pytest.mark.medium
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can give files away")
 def test_secrets_and_configs_belong_to_their_uid_and_gid(node):
     service = {

@@ -134,7 +134,6 @@ async def test_directory_keeps_its_modes_and_links_in_both_directions(here):
     assert (here / "followed").read_bytes() == (source / "run.sh").read_bytes()
 
 
-@pytest.mark.medium
 @pytest.mark.parametrize(
     ("source", "destination", "error"),
     [
@@ -157,7 +156,6 @@ async def test_failed_cp_changes_nothing(here, source, destination, error):
     assert [path.read_text() for path in here.iterdir()] == ["mine"]
 
 
-@pytest.mark.medium
 def test_tar_stream_is_extracted_and_audited(nodes):
     docker_node, other_node = nodes
     archive = io.BytesIO()

@@ -16,7 +16,10 @@ from tests.support.daemon import Node
 from tests.support.service_files import HELLO_WAT
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.skipif(shutil.which("curl") is None, reason="curl is missing (apt install curl)")
+pytestmark = [
+    pytest.mark.skipif(shutil.which("curl") is None, reason="curl is missing (apt install curl)"),
+    pytest.mark.long,
+]
 
 NEWER = "content-type: text/plain\n\nnewer\n"
 NEWER_WAT = program(say(NEWER) + say("asked\n", stream=2, at=1024 + len(NEWER)), f"{NEWER}asked\n")

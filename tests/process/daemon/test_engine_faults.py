@@ -87,7 +87,6 @@ def runs(node: Node, engine: OwnEngine) -> dict[str, str]:
     return {one: docker("inspect", "--format", form, one, host=url) for one in node.containers(host=url)}
 
 
-@pytest.mark.medium
 def test_stopped_engine_is_reported_and_recovers(engine: OwnEngine, node_of: Node) -> None:
     node, url = node_of, f"unix://{engine.socket}"
     with constant_requests(node, "/hello", SPARSE_S) as responses:

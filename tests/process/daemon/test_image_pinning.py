@@ -107,7 +107,6 @@ def test_changed_base_image_is_deployed(node, app):
     assert "BASE=new" in node.cli("exec", app.id, "--", "env").good().out
 
 
-@pytest.mark.medium
 def test_every_later_start_runs_the_pinned_image_after_its_tag_moved(node, app):
     app.source("one")
     app.build(app.image)
@@ -129,7 +128,6 @@ def test_every_later_start_runs_the_pinned_image_after_its_tag_moved(node, app):
     assert versions(node, app) == ["two"]
 
 
-@pytest.mark.long
 def test_api_hides_pins_in_specs_and_ignores_those_of_clients(node, app):
     app.source("one", more='VOLUME ["/b/", "/a//c"]\n')
     app.build(app.image)

@@ -14,7 +14,7 @@ from tests.support.local_cluster import Peer
 from tests.support.loopback_registry import PASSWORD, USER, needs_registry, running_registries
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.docker, needs_registry]
+pytestmark = [pytest.mark.docker, needs_registry, pytest.mark.long]
 ON_WORKER = ("[service.placement]", 'node = "n2"')
 
 
@@ -74,7 +74,6 @@ def logins(node, registry):
     return [one["project"] for one in node.get("/v1/registries").json()["logins"] if one["registry"] == registry]
 
 
-@pytest.mark.long
 def test_login_serves_every_node_until_logout(nodes, registries, app):
     member, worker = nodes
     login = ("registry", "login", registries.private, "-u", USER, "--password-stdin")
@@ -92,7 +91,6 @@ def test_login_serves_every_node_until_logout(nodes, registries, app):
     assert member.cli("registry", "logout", registries.private).code == 3
 
 
-@pytest.mark.long
 def test_docker_login_on_one_node_is_enough(nodes, registries, app):
     member, _ = nodes
     docker_login(member.directory, registries.private)

@@ -26,7 +26,6 @@ def names(node: Node) -> list[str]:
     return [one["id"] for one in node.get("/v1/services").json()["services"]]
 
 
-@pytest.mark.medium
 def test_run_passes_through_output_and_exit_code(node: Node) -> None:
     done = node.cli("run", "-e", "WHO=me", WEB_IMAGE, "--", "sh", "-c", "echo hello $WHO; echo oops >&2; exit 7")
     assert done.code == 7, f"{done}"
@@ -106,7 +105,6 @@ def store(node):
     node.cli("rm", *names(node), "--yes").good()
 
 
-@pytest.mark.medium
 def test_run_loads_and_dumps_exact_bytes_through_the_volume_and_logs_nothing(node, store):
     with client(node, "run", "-i", "store", "sh", "-c", r"tee /data/dump; printf 'private\377' >&2") as process:
         assert (*process.communicate(DUMP, 90), process.returncode) == (DUMP, b"private\xff", 0)
@@ -126,7 +124,6 @@ def test_run_loads_and_dumps_exact_bytes_through_the_volume_and_logs_nothing(nod
         assert (b"No space left" in process.communicate(b"", 90)[1], process.returncode) == (True, 1)
 
 
-@pytest.mark.medium
 def test_input_that_is_cut_off_never_ends_cleanly(node, store):
     script = "cat; : > /data/committed"
     for command, victim in (("run", None), ("exec", None), ("run", node)):

@@ -20,6 +20,8 @@ from tests.support.replicated import open_log, state_in
 from tests.support.service_files import ENVIRONMENT_WAT, HELLO_WAT, container, module
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.long
+
 
 def test_second_node_on_a_data_directory_is_rejected(wasm_node: Node) -> None:
     second = Node(wasm_node.directory, options=("--no-docker",))
@@ -76,7 +78,6 @@ def test_cluster_is_restored_from_one_backup_file_after_losing_all_hosts(wasm_no
         assert f"{restored.data} is not empty" in again.err
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("listener", ["api", "ingress"])
 def test_port_in_use_is_reported(listener: str) -> None:
     with socket.socket() as other, running_node(needs_docker=False, start=False) as node:
@@ -90,7 +91,6 @@ def test_port_in_use_is_reported(listener: str) -> None:
         assert "Traceback" not in done.err
 
 
-@pytest.mark.long
 def test_invalid_settings_are_rejected_with_file_and_key() -> None:
     with running_node(needs_docker=False, start=False, config="api_prot = 1") as node:
         done = node.run_up()
@@ -143,7 +143,6 @@ def test_command_from_a_newer_release_stops_the_node_and_keeps_its_data_intact()
             assert state_in(before).services.keys() == {"default/hello"}
 
 
-@pytest.mark.long
 def test_full_store_rejects_changes_and_services_keep_running() -> None:
     with running_node(needs_docker=False, config="[store]\nmap_bytes_max = 1048576\n") as node:
         node.file("hello.wat", HELLO_WAT)
@@ -171,7 +170,6 @@ def test_full_store_rejects_changes_and_services_keep_running() -> None:
         assert node.through_proxy("/hello").text == "module\n"
 
 
-@pytest.mark.long
 def test_unreachable_node_is_reported_with_its_address() -> None:
     with running_node(needs_docker=False, start=False) as node:
         node.api = free_port()
@@ -180,7 +178,6 @@ def test_unreachable_node_is_reported_with_its_address() -> None:
         assert str(node.api) in done.err
 
 
-@pytest.mark.long
 def test_node_raises_its_open_file_limit() -> None:
     before = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (1024, before[1]))

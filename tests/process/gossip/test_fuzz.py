@@ -8,6 +8,7 @@ import socket
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import suppress
 
+import pytest
 import trio
 
 from gossip.codec import CodecError, Keyring, PacketCodec, StreamReader
@@ -29,6 +30,8 @@ from tests.process.gossip.recorded import COMMANDS, DATAGRAMS, STREAMS
 from tests.support.gossip.fuzz import CASES, GROWN_BYTES_MAX, damaged, resident_bytes
 from tests.support.gossip.live.member import LiveMember, live_member
 from tests.support.gossip.rpc.memory_backend import AUTH_KEY, MemoryBackend, is_backend
+
+pytestmark = pytest.mark.long
 
 KEY = bytes(range(16))
 FRAMES = [

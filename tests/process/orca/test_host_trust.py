@@ -30,6 +30,8 @@ from orca.model.images.registry_credentials import RegistryCredentials
 from orca.model.ingress.public_address import DnsAccount, DnsProvider
 from tests.support.certificates import TestAuthority
 
+pytestmark = pytest.mark.long
+
 
 class Handler(socketserver.BaseRequestHandler):
     """Counts the clients that send something over TLS, and rejects their requests."""

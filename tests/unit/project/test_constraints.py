@@ -132,6 +132,7 @@ def test_every_package_that_is_imported_is_declared(all_modules) -> None:
             assert found & allowed, f"{module.path} imports {name}: declare {sorted(found)} in pyproject.toml"
 
 
+@pytest.mark.medium
 def test_every_dependency_of_a_node_is_imported(all_modules) -> None:
     owners = packages_distributions()
     names = {name for module in all_modules if not module.is_test for name in imported(module)}

@@ -8,6 +8,8 @@ from node.proxy.transport import buffered_socket
 from node.proxy.transport.buffered_socket import RESET_POLL_S, WATCH_AFTER_S
 from tests.support.node.proxy.proxy_world import OK, Peer, World, length_of, proxy_world, until
 
+pytestmark = pytest.mark.long
+
 GET = b"GET / HTTP/1.1\r\nHost: a\r\n\r\n"
 PROMPT_S = WATCH_AFTER_S + RESET_POLL_S + 3.0
 """Far below the response timeout of 60 s, with a margin for a busy host."""

@@ -13,6 +13,8 @@ from node.proxy.routing.route_table import Target
 from orca.model.ids import AllocationId
 from tests.support.node.proxy.proxy_world import Peer, proxy_world, until
 
+pytestmark = pytest.mark.long
+
 UPGRADE = b"GET / HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: %b\r\n\r\n"
 SWITCH = b"HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: %b\r\n\r\n"
 BODY_MB = int(os.environ.get("ORCA_BODY_MB", "100"))

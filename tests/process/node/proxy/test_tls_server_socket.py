@@ -19,6 +19,8 @@ from tests.process.node.proxy.tls_world import CLOSING_GET, GET, connect, show
 from tests.support.certificates import TestAuthority
 from tests.support.node.proxy.proxy_world import Peer, length_of, proxy_world, until
 
+pytestmark = pytest.mark.long
+
 MEGABYTES = bytes(range(256)) * 4096 * 10
 
 

@@ -20,6 +20,8 @@ from tests.process.node.proxy.test_workers import crewed_world, wait_until_appli
 from tests.support.certificates import TestAuthority
 from tests.support.node.proxy.proxy_world import OK, length_of, proxy_world, until
 
+pytestmark = pytest.mark.long
+
 MIB = 2**20
 IMPATIENT = ProxyLimits(idle_timeout_s=0.3, stall_timeout_s=0.3, response_timeout_s=0.3)
 LONG_WAIT_S = 0.5

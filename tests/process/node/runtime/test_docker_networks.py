@@ -17,7 +17,7 @@ from tests.process.node.runtime.docker_subject import DockerSubject, RealClock, 
 from tests.support.contracts.runtime import launch, running
 from tests.support.images import docker, ensure_image
 
-pytestmark = pytest.mark.docker
+pytestmark = [pytest.mark.docker, pytest.mark.long]
 
 
 @pytest.fixture

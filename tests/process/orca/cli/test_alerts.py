@@ -13,6 +13,8 @@ from tests.support.node.api.crash_loop import crashing
 from tests.support.node.api.fake_node import REPLICA, WEB, FakeControl, spec
 from tests.support.node.api.raw import serving
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture
 async def control() -> FakeControl:

@@ -151,6 +151,7 @@ def test_nothing_moves_while_a_rollout_is_under_way() -> None:
     assert not any(one.moves_to for one in world.state.allocations.values())
 
 
+@pytest.mark.medium
 @settings(max_examples=examples(100), deadline=None)
 @given(
     st.lists(st.tuples(st.integers(1, 6), st.sampled_from([0, 300, 900])), min_size=1, max_size=6),

@@ -1,5 +1,7 @@
 """The events about a project that fails over."""
 
+import pytest
+
 from consensus.state.commands import StopService
 from consensus.state.commands.failover import SwitchProject
 from node.app_data.failover.events import FailoverEvents
@@ -54,6 +56,7 @@ def test_wrong_patch_raises_an_alert():
     assert "on b, patches differed from their snapshot (data/db has other contents)" in draft.message
 
 
+@pytest.mark.medium
 def test_lasting_delay_is_reported_without_calling_the_project_unprotected():
     world, events = FailoverWorld.running(), FailoverEvents()
     world.faults["a"] = {"delay": HoldDelay.SLOW}

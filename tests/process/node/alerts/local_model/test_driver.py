@@ -21,6 +21,8 @@ from orca.errors import NotAvailableError
 from orca.model.monitoring.doctor import ModelReport
 from tests.support.node.cluster.pki.cluster import SetClock
 
+pytestmark = pytest.mark.long
+
 FAKE = (sys.executable, "-m", "tests.process.node.alerts.local_model.fake_child")
 PATIENCE_S = 30.0
 

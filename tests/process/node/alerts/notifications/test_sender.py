@@ -10,6 +10,8 @@ from node.alerts.notifications.templates import Message
 from orca.errors import NotDeliveredError
 from tests.process.node.alerts.notifications.receiver import receiving
 
+pytestmark = pytest.mark.long
+
 MESSAGE = Message(title="[orca c] error: x", body="one\ntwo\n> ein Ä", kind="failure", identity="x/1/firing/error")
 
 

@@ -24,6 +24,8 @@ from tests.support.certificates import TestAuthority
 from tests.support.pebble import HOST, running_pebble
 from tests.support.ports import free_port
 
+pytestmark = pytest.mark.long
+
 KEY = encode_key(ec.generate_private_key(ec.SECP256R1()))
 PREDECESSOR, _ = TestAuthority().certify("shop.example")
 ENDS_THE_TEST = ("rejectedIdentifier", 400)

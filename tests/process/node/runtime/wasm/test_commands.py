@@ -20,6 +20,8 @@ from tests.process.node.runtime.wasm.guests import WasmSubject
 from tests.support.contracts.runtime import collect, ignore_progress, launch, running
 from tests.support.paths import ROOT
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture
 def subject(tmp_path: Path) -> WasmSubject:
@@ -61,7 +63,6 @@ async def test_stop_ends_a_command_that_loops_or_sleeps(subject: WasmSubject, so
         assert (await runtime.status(workload.allocation)).exit_code == 143
 
 
-@pytest.mark.long
 async def test_command_that_prints_100_mb_leaves_a_bounded_log(subject: WasmSubject) -> None:
     workload = subject.workload(guests.flooding(100))
     log = LogSpec(file_bytes_max=Bytes(200_000), files_max=2)
@@ -116,7 +117,6 @@ async def prepare_in_new_runtime(subject: WasmSubject, content: str) -> int:
     return compilations(runtime)
 
 
-@pytest.mark.long
 async def test_machine_code_is_cached_privately_and_a_corrupt_file_is_compiled_again(subject: WasmSubject) -> None:
     assert await prepare_in_new_runtime(subject, guests.ECHO) == 1
     assert await prepare_in_new_runtime(subject, guests.ECHO) == 0

@@ -11,6 +11,8 @@ from tests.process.node.runtime.wasm.test_requests import COMPONENT, PORTS, serv
 from tests.support.contracts.runtime import launch, running
 from tests.support.wasm_apps.build import standard_wit
 
+pytestmark = pytest.mark.long
+
 KEY_VALUE = '(import "wasi:keyvalue/store@0.2.0-draft" (instance (export "open" (func))))'
 
 

@@ -22,6 +22,8 @@ from tests.process.node.runtime.wasm import guests
 from tests.process.node.runtime.wasm.guests import HEAD, WasmSubject
 from tests.support.contracts.runtime import collect, ignore_progress, launch, running
 
+pytestmark = pytest.mark.long
+
 PORTS = (PortSpec(port=80),)
 COMPONENT = (Path(__file__).parent / "component.wat").read_text()
 
@@ -204,7 +206,6 @@ async def test_status_location_and_other_headers_of_the_guest_are_kept_and_frami
         assert (await client.get("/")).status == 302
 
 
-@pytest.mark.long
 async def test_100_mb_of_output_stream_through_little_memory(subject: WasmSubject) -> None:
     workload = subject.workload(guests.flooding(100, HEAD), ports=PORTS, timeout_s=60.0)
     async with serving(subject, workload) as (_, client):
@@ -319,7 +320,6 @@ async def test_component_responds_and_traps_or_loops_fail_one_request(subject: W
                     assert (await other.get(path)).status == status, await log_text(runtime, workload)
 
 
-@pytest.mark.long
 async def test_component_that_eats_memory_or_never_stops_writing_is_ended(subject: WasmSubject) -> None:
     workload = subject.workload(COMPONENT, ports=PORTS, timeout_s=60.0, memory_bytes=8 * 2**20)
     async with serving(subject, workload) as (runtime, client):
@@ -341,7 +341,6 @@ async def test_component_that_eats_memory_or_never_stops_writing_is_ended(subjec
             assert (await Client(stream).get("/fine")).status == 200
 
 
-@pytest.mark.long
 async def test_component_serves_many_clients_from_several_threads(subject: WasmSubject) -> None:
     """Upstream's shared set failed 245 of 600 such calls in 4 threads."""
     workload = subject.workload(COMPONENT, world=WasmWorld.HTTP, ports=PORTS)

@@ -11,6 +11,8 @@ from orca.errors import InvalidRequestError, InvalidSpecError
 from orca.specs.file_loader import load_path
 from tests.support.docker_compose import compose_config, write_files
 
+pytestmark = pytest.mark.long
+
 SEEDS = range(int(os.environ.get("ORCA_COMPOSE_SEEDS", "12")))
 SHELL = {"SET": "shell", "EMPTY": "", "TRICKY": "a$b ${SET} 'c' #d"}
 NAMES = ("SET", "EMPTY", "TRICKY", "UNSET", "A", "B", "C_1")
