@@ -13,7 +13,6 @@ SQLITE_MAGIC: Final = b"SQLite format 3\0"
 JOURNAL_MAGIC: Final = bytes.fromhex("d9d505f920a163d7")
 """A rollback journal begins with this while its database has a part of a transaction."""
 LOG_SUFFIXES: Final = ("-wal", "-shm", "-journal")
-RETIRED_SUFFIX: Final = ".before-restore"
 _HEADER: Final = struct.Struct(">4I8s2I")
 _FRAME_HEADER: Final = struct.Struct(">2I8s2I")
 _BYTE_ORDERS: Final = {0x377F0682: "<", 0x377F0683: ">"}

@@ -66,7 +66,7 @@ class Runtimes:
             self.docker.on_warning.subscribe(partial(_record_warning, context))
             self.by_kind[RuntimeKind.DOCKER] = self.docker
             self.volumes[RuntimeKind.DOCKER] = self.docker.volume_data
-            self.binds = self.docker.volume_data.of_binds(self.bind_sources)
+            self.binds = self.docker.volume_data.of_binds(self.bind_sources, self.docker.retire_sqlite_logs)
             pause = WriterPause(self.docker.url, path / "transfers", self.docker.pause_lock)
             self.snapshots.containers = Containers(self.docker.volume_paths.mounts, pause.paused)
 

@@ -69,6 +69,7 @@ from node.runtime.docker.streams.log_files import DockerLogFiles, readable_log_f
 from node.runtime.docker.streams.logs import read_lines
 from node.runtime.docker.volume.backup import DockerVolumeData
 from node.runtime.docker.volume.paths import DockerVolumePaths
+from node.runtime.docker.volume.sqlite_logs import retire_logs
 from node.runtime.docker.volume.volumes import EngineName, Volumes
 from node.runtime.image_identity import LocalImage
 from node.runtime.interface import (
@@ -678,6 +679,26 @@ class DockerRuntime:
             record = self._records.get(container["Labels"][LABEL_ALLOCATION])
             if record is not None and not record.is_running:
                 await self.remove(record.allocation)
+
+    async def retire_sqlite_logs(self, source: str) -> None:
+        """Set aside the logs that stopped containers have for the restored database at the host path `source`.
+
+        The engine's own copying needs every mount of a container, and before a restore some may be missing.
+        """
+        wanted = {"label": instance_filter(self._cluster, self._node)}
+        for container in await self._list("list_users", lambda client: client.containers(all=True, filters=wanted)):
+            record = self._records.get(container["Labels"][LABEL_ALLOCATION])
+            mounts = container.get("Mounts") or ()
+            targets = [mount["Destination"] for mount in mounts if mount.get("Source") == source and mount.get("RW")]
+            if record is None or record.is_running or not targets:
+                continue
+
+            layer = (await self.own_files(record.allocation)).layer
+            if layer is None:
+                await self.remove(record.allocation)  # all of its own files are then set aside
+                continue
+            for target in targets:
+                await trio.to_thread.run_sync(retire_logs, layer, target, mounts)
 
     # ---- queries
 

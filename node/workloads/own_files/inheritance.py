@@ -1,9 +1,7 @@
 """Give a container the saved layer of its predecessor before it first starts."""
 
-import os
 from collections.abc import Callable
 from contextlib import suppress
-from pathlib import Path
 from typing import Final
 
 import trio
@@ -13,14 +11,13 @@ from consensus.state.queries.services.succession import is_same_container, keeps
 from node.feature import NodeContext
 from node.mesh.rpc import ask_all
 from node.runtime.docker import DockerRuntime
-from node.runtime.sqlite_log import LOG_SUFFIXES, RETIRED_SUFFIX
+from node.runtime.docker.volume.sqlite_logs import retire_logs
 from node.workloads.own_files import layers
 from node.workloads.own_files.policy import SavedLayer, nodes_to_ask, restored_targets, starts_beside_predecessor
 from node.workloads.own_files.saved_layers import SavedLayers
 from node.workloads.own_files.server_data import has_server_data, move_into_volume
 from node.workloads.own_files.transfer import Offer, Transfer
 from orca.errors import NodeUnreachableError, NotAvailableError, OrcaError
-from orca.host import safe_paths
 from orca.model.apps.data_paths import data_path_of
 from orca.model.events import EventKind, Severity
 from orca.model.ids import AllocationId, NodeId, display_name
@@ -178,15 +175,3 @@ class Inheritance:
         if (facts := self._observed.nodes.get(node)) is None:
             return 0.0
         return _PATIENCE_S if facts.accepts_work else _PATIENCE_IF_SICK_S
-
-
-def retire_logs(layer: Path, target: str) -> None:
-    """Rename SQLite's logs beside a restored database at `target`, which they would corrupt. Blocks; raises OSError.
-
-    They are in the layer if the database is mounted as a single file.
-    """
-    path = layer.resolve() / target.lstrip("/")
-    absent = (FileNotFoundError, NotADirectoryError, safe_paths.UntrustedLinkError)
-    for name in (path.name + suffix for suffix in LOG_SUFFIXES):
-        with suppress(*absent), safe_paths.Directory(path.parent) as parent:
-            os.rename(name, name + RETIRED_SUFFIX, src_dir_fd=parent.descriptor, dst_dir_fd=parent.descriptor)

@@ -166,14 +166,15 @@ def test_sqlite_file_that_is_mounted_by_itself_is_backed_up_with_its_log_and_res
         assert restored.execute("select * from rows").fetchall() == [("logged",)]
 
     # This command leaves the stopped container in place.
-    docker("exec", container, "sh", "-c", "echo later >/app.db-wal; busybox chown 70:71 /app.db-wal")
+    docker("exec", container, "sh", "-c", "echo later >/app.db-wal")
     node.cli("stop", "ledger/web").good()
+    mounted.unlink()
     volumes = node.cli("volume", "ls", "--json").good().json()["volumes"]
     (volume,) = (f"ledger/{entry['name']}" for entry in volumes if entry["project"] == "ledger")
     node.cli("backup", "restore", "--volume", volume, "--overwrite", "--yes", timeout_s=200).good()
     node.cli("start", "ledger/web").good()
 
-    assert docker("exec", container, "busybox", "stat", "-c", "%s %u:%g", "/app.db-wal").strip() == "0 70:71"
+    assert docker("exec", container, "sh", "-c", "ls /app.db*").split() == ["/app.db", "/app.db-wal.before-restore"]
     assert docker("exec", container, "cat", "/app.db-wal.before-restore").strip() == "later"
     node.cli("down", "ledger", "--yes").good()
 

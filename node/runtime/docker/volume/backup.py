@@ -27,7 +27,7 @@ from node.runtime.docker.errors import DockerApiError, as_error
 from node.runtime.docker.ownership import LABEL_ALLOCATION, LABEL_CLUSTER, LABEL_NODE
 from node.runtime.docker.running_containers import running_writers
 from node.runtime.docker.volume.legacy_anonymous import keep_image_volumes
-from node.runtime.docker.volume.sqlite_logs import fetch_log, retire_logs
+from node.runtime.docker.volume.sqlite_logs import fetch_log
 from node.runtime.docker.volume.volumes import EngineName, ReleaseVolume, Volumes
 from node.runtime.single_file_archive import archive_of_file, has_single_file, is_sqlite_file, restore_file
 from node.runtime.volume_identity import UNLABELLED, Fingerprint
@@ -46,6 +46,10 @@ SILENCE_MAX_S: Final = 120.0
 WRITE_TIMEOUT_S: Final = 24 * 3600.0
 _REPOSITORY, _TAG = "orca-empty", "1"
 _LABEL: Final = "orca.reads-volume"
+
+
+type RetireLogs = Callable[[str], Awaitable[None]]
+"""Sets aside the logs that stopped replicas have for the SQLite database at a host path."""
 
 
 class DockerVolumeData:
@@ -159,12 +163,13 @@ class DockerVolumeData:
             return None
         return Path(await trio.Path(path).resolve())
 
-    def of_binds(self, sources: BindSources) -> DockerBindData:
+    def of_binds(self, sources: BindSources, retire_logs: RetireLogs) -> DockerBindData:
         """Return the equivalent accessor for bind-mounted directories."""
         binds = DockerBindData(
             self._cluster, self._engine, self._calls, self._engine_name, self._release, spool_dir=self.spool_dir
         )
         binds.sources = sources
+        binds.retire_logs = retire_logs
         return binds
 
     @asynccontextmanager
@@ -294,6 +299,7 @@ class DockerBindData(DockerVolumeData):
     """The sources of bind mounts, named by their host path. The engine reads and writes directories, keeping owners."""
 
     sources: BindSources
+    retire_logs: RetireLogs
 
     async def fingerprint(self, project: ProjectName, volume: str) -> str:
         """Return the identity of the directory, or empty if it is missing."""
@@ -369,11 +375,15 @@ class DockerBindData(DockerVolumeData):
         if await self._writers_of(name):
             raise ConflictError(f"a running container writes to {name}", hint="`docker ps` lists them; stop it first")
         path = await self.sources.resolve(name)
-        try:
-            await self._calls.change("retire_sqlite_logs", name, partial(retire_logs, str(path), self.spool_dir))
-        except DockerApiError as refusal:
-            raise as_error(refusal, f"set the SQLite log of {name} aside") from refusal
         await trio.to_thread.run_sync(restore_file, spool, path)
+        if await is_sqlite_file(path):
+            try:
+                await self.retire_logs(str(path))
+            except OSError as error:
+                raise ConflictError(
+                    f"{name} is restored, but its later SQLite log cannot be set aside: {error}",
+                    hint="restore again with --overwrite before you start its service",
+                ) from error
 
     @asynccontextmanager
     async def _mounted(self, name: str) -> AsyncGenerator[str]:

@@ -1,16 +1,19 @@
 """The logs of a SQLite database that is mounted as a single file. They are beside it, in the container."""
 
+import os
 import posixpath
 import shutil
 import tarfile
-from pathlib import Path
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from pathlib import Path, PurePosixPath
 from tempfile import TemporaryFile
-from typing import IO, TYPE_CHECKING
+from typing import IO, TYPE_CHECKING, Any
 
-from node.runtime.docker.ownership import LABEL_ALLOCATION
 from node.runtime.docker.running_containers import running_writers
-from node.runtime.sqlite_log import JOURNAL_MAGIC, LOG_SUFFIXES, RETIRED_SUFFIX
+from node.runtime.sqlite_log import JOURNAL_MAGIC, LOG_SUFFIXES
 from orca.errors import ConflictError
+from orca.host import safe_paths
 
 if TYPE_CHECKING:
     import docker
@@ -43,41 +46,31 @@ def fetch_log(source: str, log: IO[bytes], spool_dir: Path | None, client: docke
     return True
 
 
-def retire_logs(source: str, spool_dir: Path | None, client: docker.APIClient) -> None:
-    """Set aside the logs that stopped replicas have for `source`, which would corrupt a restored file. Blocks."""
-    for container in client.containers(all=True, filters={"label": LABEL_ALLOCATION}):
-        for mount in container.get("Mounts") or ():
-            if mount.get("Source") == source and mount.get("RW"):
-                for suffix in LOG_SUFFIXES:
-                    _retire(client, container["Id"], mount["Destination"] + suffix, spool_dir)
+def retire_logs(layer: Path, target: str, mounts: Sequence[Mapping[str, Any]] = ()) -> None:
+    """Rename the logs beside a restored database at `target`, which they would corrupt. Blocks; raises OSError.
+
+    They are in the `layer` of the stopped container, unless one of its `mounts` has the directory of `target`.
+    """
+    database = PurePosixPath(posixpath.normpath("/" + target.lstrip("/")))
+    sources = {PurePosixPath("/"): layer.resolve()}
+    sources |= {PurePosixPath(mount["Destination"]): Path(mount["Source"]) for mount in mounts if mount.get("Source")}
+    mount_point = next(directory for directory in database.parents if directory in sources)
+    directory = sources[mount_point] / database.parent.relative_to(mount_point)
+
+    absent = (FileNotFoundError, NotADirectoryError, safe_paths.UntrustedLinkError)
+    for name in (database.name + suffix for suffix in LOG_SUFFIXES):
+        with suppress(*absent), safe_paths.Directory(directory) as parent:
+            os.rename(name, f"{name}.before-restore", src_dir_fd=parent.descriptor, dst_dir_fd=parent.descriptor)
 
 
-def _retire(client: docker.APIClient, container: str, path: str, spool_dir: Path | None) -> None:
-    """The engine cannot rename a file, so this copies the log and leaves an empty one, which SQLite ignores."""
-    with TemporaryFile(dir=spool_dir) as log, TemporaryFile(dir=spool_dir) as archive:
-        member = _download(client, container, path, log, spool_dir)
-        if member is None:
-            return
-
-        log.seek(0)
-        with tarfile.open(fileobj=archive, mode="w") as tar:
-            tar.addfile(member.replace(name=member.name + RETIRED_SUFFIX), log)
-            member.size = 0
-            tar.addfile(member)
-        archive.seek(0)
-        client.put_archive(container, posixpath.dirname(path), archive)
-
-
-def _download(
-    client: docker.APIClient, container: str, path: str, target: IO[bytes], spool_dir: Path | None
-) -> tarfile.TarInfo | None:
-    """Copy the file at `path` into `target` and return its header; None unless it is a file with any content."""
+def _download(client: docker.APIClient, container: str, path: str, target: IO[bytes], spool_dir: Path | None) -> bool:
+    """Return whether `path` is a file with any content."""
     import docker.errors
 
     try:
         chunks, _ = client.get_archive(container, path)
     except docker.errors.NotFound:
-        return None
+        return False
 
     with TemporaryFile(dir=spool_dir) as archive:
         archive.writelines(chunks)
@@ -87,4 +80,4 @@ def _download(
             content = tar.extractfile(member) if member is not None and member.isreg() and member.size else None
             if content is not None:
                 shutil.copyfileobj(content, target)
-    return None if content is None else member
+    return content is not None
