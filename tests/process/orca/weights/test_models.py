@@ -166,6 +166,7 @@ def test_ready_file_is_preferred_and_the_weights_are_converted_without_it(
     assert get_model(source, tmp_path / "models", reasons.append) == fetched
 
 
+@pytest.mark.model
 def test_download_that_was_killed_continues_where_it_stopped(tmp_path):
     content = b"GGUF" + os.urandom(24 * 2**20)
     starts = []
