@@ -25,7 +25,7 @@ from tests.support.hosts.cluster import wait_for
 from tests.support.hosts.host import HOME, INSTALLATION, WAIT_S
 from tests.support.hosts.network import entered
 from tests.support.hosts.releases import LAST_RELEASE, PACKAGES, RELEASE_0_1, export_commit, export_file
-from tests.support.hosts.servers import PASSWORD, USER, fresh_servers, running_python, server_wheels
+from tests.support.hosts.servers import PASSWORD, USER, fresh_servers, running_python
 from tests.support.hosts.writer import Writer
 from tests.support.http_client import request
 from tests.support.images import ensure_image
@@ -33,6 +33,7 @@ from tests.support.knot import ZONE, needs_knot, running_knot
 from tests.support.llama_model import INSTALLED_MODEL, TinyModel
 from tests.support.pebble import running_pebble
 from tests.support.s3_server import CREDENTIALS, needs_s3, running_s3
+from tests.support.wheels import node_wheels
 from tests.system.guestbook import APP, CACHE, DB, WEB
 from tests.system.systemd_host import why_no_systemd_host
 from tests.system.team_sign_in import DASHBOARD_DOMAIN, Teammate, manual
@@ -609,11 +610,11 @@ def test_released_node_installed_by_hand_is_put_back_and_then_upgraded(cluster, 
     host, old = cluster.hosts[2], HAND_PYTHON
     new = running_python(host)
     remove_node(host)
-    host.set_python(is_installed=True)
     install_by_hand(host, RELEASE_0_1)
-    host.run("python3", "-m", "venv", "--without-pip", "/opt/orca/.venv").good()
+    # The last release needs a newer Python than Debian's, so borrow the one that `orca init` has installed.
+    host.run(new, "-m", "venv", "--without-pip", "/opt/orca/.venv").good()
     (site,) = host.path("/opt/orca/.venv/lib").glob("*/site-packages")
-    for wheel in server_wheels(export_file(LAST_RELEASE, ".ci/constraints-node.txt")).iterdir():
+    for wheel in node_wheels(lock=export_file(LAST_RELEASE, ".ci/constraints-node.txt")).iterdir():
         shutil.unpack_archive(wheel, site, "zip")
     (site / "orca.pth").write_text("/opt/orca\n")
     host.run(old, "-m", "orca", "up", "--install", "--label", "disk=ssd").good()
