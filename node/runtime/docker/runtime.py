@@ -683,7 +683,8 @@ class DockerRuntime:
     async def retire_sqlite_logs(self, source: str) -> None:
         """Set aside the logs that stopped containers have for the restored database at the host path `source`.
 
-        The engine's own copying needs every mount of a container, and before a restore some may be missing.
+        They are renamed on the host, because Docker cannot copy from a container while one of its mounts is missing.
+        If the node cannot reach a container's layer, it removes that container instead.
         """
         wanted = {"label": instance_filter(self._cluster, self._node)}
         for container in await self._list("list_users", lambda client: client.containers(all=True, filters=wanted)):
