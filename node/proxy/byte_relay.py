@@ -24,13 +24,19 @@ class TunnelHold(NamedTuple):
 
 
 async def run_tunnel(
-    client: BufferedSocket, upstream: BufferedSocket, idle_timeout_s: float, hold: TunnelHold | None = None
+    client: BufferedSocket,
+    upstream: BufferedSocket,
+    idle_timeout_s: float,
+    hold: TunnelHold | None = None,
+    *,
+    input_after: trio.Event | None = None,
 ) -> bool:
     """Relay until both directions close, and return whether they closed cleanly.
 
-    Half-close is supported. An error on either side, or `idle_timeout_s` without traffic, ends both.
+    Half-close is supported. An error on either side, or `idle_timeout_s` without traffic, ends both. The client
+    is not read until `input_after` is set.
     """
-    return await _Tunnel(client, upstream, idle_timeout_s, hold or TunnelHold()).run()
+    return await _Tunnel(client, upstream, idle_timeout_s, hold or TunnelHold()).run(input_after)
 
 
 class _Tunnel:
@@ -42,14 +48,16 @@ class _Tunnel:
         self._scope = trio.CancelScope(deadline=trio.current_time() + idle_s)
         self._has_upstream_failed = False
 
-    async def run(self) -> bool:
+    async def run(self, input_after: trio.Event | None) -> bool:
         with self._scope:
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(self._relay_input)
+                nursery.start_soon(self._relay_input, input_after)
                 await self._relay_output()
         return not (self._scope.cancel_called or self._has_upstream_failed)
 
-    async def _relay_input(self) -> None:
+    async def _relay_input(self, after: trio.Event | None) -> None:
+        if after is not None:
+            await after.wait()
         try:
             await self._copy(self._client, self._send_upstream)
             self._upstream.end_sending()

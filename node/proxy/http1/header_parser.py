@@ -178,7 +178,7 @@ def parse_request_head(raw: bytes, lines_max: int = 100, target_bytes_max: int =
     framing, length = _request_framing(fields, is_old=is_old)
     origin, authority = _split_target(method, target)
     host = _request_host(fields, authority, is_old=is_old)
-    has_upgrade = not is_old and b"upgrade" in listed and framing is Framing.NONE
+    has_upgrade = not is_old and b"upgrade" in listed
     return RequestHead(
         method=method,
         target=origin,

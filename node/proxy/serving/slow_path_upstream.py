@@ -66,6 +66,8 @@ class Exchange:
 
     _pacer: UploadPacer | None = None
     """Set if the body did not arrive with the head."""
+    _upload_ended: trio.Event | None = None
+    """Exists if a task sends the body, and is set once the client's next bytes are not for that task."""
     _has_sent_piece = False
 
     def __init__(
@@ -494,6 +496,7 @@ class Exchange:
         is_reusable = False
         pacer = self._traffic.upload_pacer(self._client, self._write_hold)
         self._pacer = pacer
+        self._upload_ended = trio.Event()
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._upload, wire, payload, pacer, nursery.cancel_scope)
             try:
@@ -537,6 +540,8 @@ class Exchange:
             self._upload_failure = RejectedRequestError(408) if error.is_timeout else error
         self._head_scope.deadline = trio.current_time() + self._response_timeout_s
         if self._upload_failure is None:
+            assert self._upload_ended is not None, "only `_stream_both_ways` starts an upload"
+            self._upload_ended.set()
             with self._watch_scope:
                 await self._client.wait_reset()
                 self._upload_failure = ClientGoneError("client reset the connection")
@@ -666,7 +671,10 @@ class Exchange:
         self._is_confirming = False
 
     async def _switch_protocols(self, wire: BufferedSocket, answer: ResponseHead) -> None:
-        """Send the 101 and relay bytes until either side closes."""
+        """Send the 101 and relay bytes until either side closes.
+
+        An app may switch before it has the whole body. The client's new protocol begins after that (RFC 9110 §7.8).
+        """
         switch = h11.InformationalResponse(status_code=101, headers=self._commit_to(answer), reason=answer.reason)
         await self._client.send(self._client_h11.send(switch))
         self._keep_alive = False
@@ -677,6 +685,8 @@ class Exchange:
         if (target := self._published_target) is not None:
             # What came with the two heads was read before the confirmation of the 101.
             await self._client.send(bytes(wire.buffer))
+            if self._upload_ended is not None:
+                await self._upload_ended.wait()
             await wire.send(bytes(self._client.buffer))
             client = ForGate(listen=target.listen, peer=self._peer, target=target, hold=self.route.hold)
             self._traffic.pass_to_gate(client, [self._client.detach(), wire.detach()])
@@ -685,7 +695,8 @@ class Exchange:
         tunnel_hold = self._traffic.tunnel_hold(
             self._client, self.route.hold, lambda: self._traffic.is_held(self._head)
         )
-        if not await run_tunnel(self._client, wire, self._tunnel_idle_timeout_s, tunnel_hold):
+        idle_s = self._tunnel_idle_timeout_s
+        if not await run_tunnel(self._client, wire, idle_s, tunnel_hold, input_after=self._upload_ended):
             self._client.reset()
             raise ClientGoneError("tunnel was interrupted")
 

@@ -105,6 +105,59 @@ async def test_what_caddy_passes_is_passed():
     assert not rejected, "; ".join(rejected)
 
 
+async def switch_and_echo(peer):
+    """Switch protocols before or after the body, as the path says. Then send the body, and echo one more word."""
+    server = h11.Connection(h11.SERVER)
+    server.receive_data(await peer.head())
+    request = server.next_event()
+    switch = b"HTTP/1.1 101 X\r\nConnection: upgrade\r\nUpgrade: %b\r\n\r\n" % dict(request.headers)[b"upgrade"]
+    if request.target == b"/early":
+        await peer.send(switch)
+
+    body = b""
+    while not isinstance(event := server.next_event(), h11.EndOfMessage):
+        if event is h11.NEED_DATA:
+            server.receive_data(await peer.exactly(1))
+        else:
+            body += event.data
+    if request.target != b"/early":
+        await peer.send(switch)
+    await peer.send(body + await peer.exactly(4))
+
+
+async def echo_after_upgrade(port, method, target, framing, first, rest):
+    """Send `first` with the head and the `rest` of the body later. Return what arrives in the new protocol."""
+    async with await trio.open_tcp_stream("127.0.0.1", port) as stream:
+        client = Peer(stream)
+        lines = (b"Host: a.org", b"Connection: upgrade", b"Upgrade: tailscale-control-protocol", *framing)
+        await client.send(b"\r\n".join((b"%b %b HTTP/1.1" % (method, target), *lines, b"", first)))
+        if target != b"/early":
+            await trio.sleep(0.02)
+            await client.send(rest)
+        assert (await client.head()).startswith(b"HTTP/1.1 101 ")
+        await client.send((rest if target == b"/early" else b"") + b"ping")
+        return await client.until(b"ping")
+
+
+@pytest.mark.parametrize("method", [b"POST", b"GET", b"PUT"])
+async def test_request_of_any_method_and_with_any_body_may_switch_protocols(method):
+    bodies = [
+        ((), b"", b"", b"ping"),
+        ((b"Content-Length: 0",), b"", b"", b"ping"),
+        ((LENGTH,), b"ok", b"", b"okping"),
+        ((LENGTH,), b"o", b"k", b"okping"),
+        ((CHUNKED,), CHUNKS, b"", b"okping"),
+        ((CHUNKED,), CHUNKS[:4], CHUNKS[4:], b"okping"),
+    ]
+    async with proxy_world() as world:
+        upstream = await world.serve_by(switch_and_echo)
+        with running_proxy("caddy", upstream.port) as caddy_port:
+            for *request, expected in bodies:
+                assert await echo_after_upgrade(caddy_port, method, b"/late", *request) == expected
+                assert await echo_after_upgrade(world.port, method, b"/late", *request) == expected
+                assert await echo_after_upgrade(world.port, method, b"/early", *request) == expected
+
+
 @pytest.mark.parametrize("name", AMBIGUOUS)
 async def test_ambiguous_response_is_rejected_with_its_reason(name):
     async with proxy_world() as world:

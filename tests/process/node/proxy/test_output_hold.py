@@ -187,7 +187,8 @@ async def test_success_before_the_upload_is_held():
         assert answer.startswith(b"HTTP/1.1 504 ")
 
 
-async def test_upgrade_is_held():
+@pytest.mark.parametrize("start", [b"GET / HTTP/1.1", b"POST / HTTP/1.1\r\nContent-Length: 0"])
+async def test_upgrade_is_held(start):
     async def switch(peer):
         await peer.head()
         await peer.send(b"HTTP/1.1 101 X\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n")
@@ -195,8 +196,33 @@ async def test_upgrade_is_held():
     async with proxy_world() as world:
         await serve(world, switch)
         client = await world.client()
-        await client.send(b"GET / HTTP/1.1\r\nHost: a\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n")
+        await client.send(start + b"\r\nHost: a\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n")
         assert (await client.head()).startswith(b"HTTP/1.1 504 ")
+
+
+async def test_output_after_an_upgrade_is_held_while_the_body_is_still_on_its_way():
+    async def switch(peer):
+        await peer.head()
+        await peer.send(b"HTTP/1.1 101 X\r\nConnection: upgrade\r\nUpgrade: x\r\n\r\n")
+        await peer.send((await peer.exactly(2)).upper())
+        await trio.sleep_forever()
+
+    async with proxy_world() as world:
+        await serve(world, switch)
+        standby, client = Standby(world), await world.client()
+        await client.send(
+            b"POST / HTTP/1.1\r\nHost: a\r\nConnection: upgrade\r\nUpgrade: x\r\nContent-Length: 4\r\n\r\n"
+        )
+        await standby.asked(1)
+        assert has_nothing(client)
+        standby.answer(True)
+        assert (await client.head()).startswith(b"HTTP/1.1 101 ")
+
+        await client.send(b"ok")
+        await standby.asked(2)
+        assert has_nothing(client)
+        standby.answer(True)
+        assert await client.exactly(2) == b"OK"
 
 
 @pytest.mark.parametrize("is_stored", [True, False])

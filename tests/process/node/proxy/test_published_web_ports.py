@@ -150,6 +150,26 @@ async def test_websocket_goes_to_the_gate_after_its_101_is_confirmed():
         assert await client.exactly(3) == b"end"
 
 
+async def test_upgrade_goes_to_the_gate_only_after_its_body():
+    async def switch(peer):
+        await peer.head()
+        await peer.send(b"HTTP/1.1 101 X\r\nConnection: upgrade\r\nUpgrade: x\r\n\r\n")
+        await peer.send(await peer.exactly(7))
+        await trio.sleep_forever()
+
+    async with proxy_world() as world:
+        _, passed = await publish(world, switch)
+        client = await world.client()
+        await client.send(head(b"POST /", b"Connection: upgrade\r\nUpgrade: x\r\nContent-Length: 4\r\n"))
+        assert (await client.head()).startswith(b"HTTP/1.1 101 ")
+        assert not passed
+
+        await client.send(b"bodynew")
+        await until(lambda: passed)
+        ((_, _, far),) = passed
+        assert await far.exactly(7) == b"bodynew"
+
+
 async def test_server_may_speak_first_on_443_beside_routes():
     async def greet(peer):
         await peer.send(b"SSH")
