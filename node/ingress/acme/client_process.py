@@ -11,13 +11,12 @@ import josepy
 import msgspec
 import requests
 from acme import challenges, crypto_util, errors, messages
-from acme.client import ClientV2
 from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, load_der_private_key
 
 from node.core.ingress.acme_challenge import ChallengeResponse
-from node.ingress.acme.library_extensions import Network, certificate_id
+from node.ingress.acme.library_extensions import Client, Network, certificate_id
 from node.ingress.acme.messages import (
     Account,
     Failed,
@@ -36,7 +35,7 @@ ORPHAN_S: Final = 600
 
 
 def _respond(request: Request, network: Network) -> Reply:
-    client = ClientV2(ClientV2.get_directory(request.account.directory, network), network)
+    client = Client(Client.get_directory(request.account.directory, network), network)
     if isinstance(request, QueryRenewal):
         renew_at, _ = client.renewal_time(request.certificate)
         return RenewalTime(at_ms=None if renew_at is None else WallMs(int(renew_at.timestamp() * 1000)))
@@ -47,7 +46,7 @@ def _respond(request: Request, network: Network) -> Reply:
     return _order(client, request)
 
 
-def _register(client: ClientV2, account: Account) -> None:
+def _register(client: Client, account: Account) -> None:
     """Create the account, or find it. One request does both (RFC 8555 §7.3.1)."""
     binding = None
     if account.key_id:
@@ -68,14 +67,14 @@ def _register(client: ClientV2, account: Account) -> None:
         _create_or_find(client, registration)
 
 
-def _create_or_find(client: ClientV2, registration: messages.NewRegistration) -> None:
+def _create_or_find(client: Client, registration: messages.NewRegistration) -> None:
     try:
         client.new_account(registration)
     except errors.ConflictError as existing:
         client.net.account = messages.RegistrationResource(uri=existing.location, body=registration)
 
 
-def _order(client: ClientV2, request: OrderCertificate) -> Issued:
+def _order(client: Client, request: OrderCertificate) -> Issued:
     key = ec.generate_private_key(ec.SECP256R1())
     key_pem = key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
     order = client.new_order(crypto_util.make_csr(key_pem, [request.domain]))
@@ -84,11 +83,19 @@ def _order(client: ClientV2, request: OrderCertificate) -> Issued:
         if authorization.body.status != messages.STATUS_VALID:
             _answer_challenge(client, authorization.body, request)
 
-    order = client.poll_and_finalize(order, datetime.now() + timedelta(seconds=ORPHAN_S))
+    deadline = datetime.now() + timedelta(seconds=ORPHAN_S)
+    order = client.poll_authorizations(order, deadline)
+
+    # The library overlooks a failed authorization unless one of its challenges has an error.
+    failed = [resource for resource in order.authorizations if resource.body.status != messages.STATUS_VALID]
+    if failed:
+        raise errors.ValidationError(failed)
+
+    order = client.finalize_order(order, deadline)
     return Issued(pem=key_pem + order.fullchain_pem.encode())
 
 
-def _answer_challenge(client: ClientV2, authorization: messages.Authorization, request: OrderCertificate) -> None:
+def _answer_challenge(client: Client, authorization: messages.Authorization, request: OrderCertificate) -> None:
     """Have the daemon publish the response to a challenge, and then ask the CA to validate it."""
     known = (body for body in authorization.challenges if isinstance(body.chall, challenges.KeyAuthorizationChallenge))
     offered = {body.chall.typ: body for body in known}
@@ -116,20 +123,32 @@ def _answer_challenge(client: ClientV2, authorization: messages.Authorization, r
 def _failure(error: Exception, account: Account, network: Network) -> Failed:
     """Describe `error`, in the CA's own words if it has given any."""
     if isinstance(error, errors.ValidationError):
-        error = next(body.error for body in error.failed_authzrs[0].body.challenges if body.error is not None)
-    elif isinstance(error, errors.IssuanceError):
-        error = error.error
+        authorization = error.failed_authzrs[0].body
+        problems = (challenge.error for challenge in authorization.challenges if challenge.error is not None)
+        unexplained = (
+            f"the CA could not validate {authorization.identifier.value}, and gave no reason; check that the domain "
+            "points only at nodes of this cluster, and that their ports 80 and 443 are open"
+        )
+        return _described(next(problems, messages.Error()), unexplained)
+    if isinstance(error, errors.IssuanceError):
+        return _described(error.error, "the CA rejected the order, and gave no reason")
 
     retry_s = network.retry_after_s()
     if isinstance(error, messages.Error):
-        details = [problem.detail for problem in (error, *(error.subproblems or ())) if problem.detail]
-        return Failed(message="; ".join(details) or str(error), kind=error.code or "", retry_s=retry_s)
+        return _described(error, "the CA rejected a request, and gave no reason", retry_s)
     if isinstance(error, requests.ConnectionError | requests.Timeout):
         return Failed(message=f"cannot reach the CA at {urlsplit(account.directory).netloc}: {_root_cause(error)}")
     if isinstance(error, errors.ClientError) and (response := network.last_response) is not None:
         message = f"invalid ACME response from {response.url}: status {response.status_code}"
         return Failed(message=message, retry_s=retry_s)
     return Failed(message=str(error) or type(error).__name__)
+
+
+def _described(problem: messages.Error, unexplained: str, retry_s: float = 0.0) -> Failed:
+    """Return the failure that the CA's `problem` describes. `unexplained` is the message for an empty one."""
+    details = [part.detail for part in (problem, *(problem.subproblems or ())) if part.detail]
+    message = "; ".join(details) or problem.title or problem.description or unexplained
+    return Failed(message=message, kind=problem.code or "", retry_s=retry_s)
 
 
 def _root_cause(error: BaseException) -> BaseException:

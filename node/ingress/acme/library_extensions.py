@@ -1,6 +1,8 @@
-"""What the `acme` library lacks: TLS-ALPN-01, renewals that name their predecessor, and the details of a rejection."""
+"""What the `acme` library lacks: TLS-ALPN-01, renewals that name their predecessor, and the pauses a CA asks for."""
 
-from datetime import datetime
+import time
+from datetime import datetime, timedelta
+from email.utils import mktime_tz, parsedate_tz
 from typing import Any, Final
 
 import josepy
@@ -13,6 +15,10 @@ from orca.version import VERSION
 RESPONSE_S: Final = 30
 NONCE_ROUNDS_MAX: Final = 5
 """The library tries two nonces in each round. A CA may reject any of them, and Pebble does so on purpose."""
+PAUSE_S_MAX: Final = 7 * 86_400.0
+"""Rate limits last a week at most."""
+POLL_PAUSE_S_MAX: Final = 20.0
+"""An order has only minutes, so a long pause would abandon a certificate that the CA is about to issue."""
 
 
 @challenges.ChallengeResponse.register
@@ -35,6 +41,31 @@ class _RenewalOrder(messages.NewOrder):
     replaces: str = josepy.field("replaces")
 
 
+class Client(client.ClientV2):
+    """The library's client, which compares the date in a Retry-After with local time as if that were UTC."""
+
+    @classmethod
+    def retry_after(cls, response: requests.Response, default: int) -> datetime:
+        """Return the local time at which to poll again. `default` is also the shortest pause, in seconds."""
+        pause_s = min(_asked_pause_s(response), POLL_PAUSE_S_MAX)
+        return datetime.now() + timedelta(seconds=max(default, pause_s))
+
+
+def _asked_pause_s(response: requests.Response) -> float:
+    """Return the seconds in the Retry-After of `response`, or 0."""
+    asked = response.headers.get("Retry-After", "").strip()
+    if asked.isdecimal():
+        return min(float(asked), PAUSE_S_MAX)
+    retry_at = parsedate_tz(asked)
+    if retry_at is None:
+        return 0.0
+
+    # The date is on the CA's clock, which this host's may not agree with.
+    sent_at = parsedate_tz(response.headers.get("Date", ""))
+    now = time.time() if sent_at is None else mktime_tz(sent_at)
+    return min(max(0.0, mktime_tz(retry_at) - now), PAUSE_S_MAX)
+
+
 class Network(client.ClientNetwork):
     """The connection to a CA. A new order names the certificate with the ID `replaces`, if that is set."""
 
@@ -51,11 +82,13 @@ class Network(client.ClientNetwork):
         self.last_response = response
 
     def retry_after_s(self) -> float:
-        """Return the pause that the last response asked for, or 0. The library's errors do not have it."""
-        if self.last_response is None:
+        """Return the pause before the next order that the last response asked for, or 0. The library's errors lack it.
+
+        In a successful response, Retry-After only says when to poll that resource again (RFC 8555 §7.4, §7.5.1).
+        """
+        if self.last_response is None or self.last_response.ok:
             return 0.0
-        retry_at = client.ClientV2.retry_after(self.last_response, default=0)
-        return max(0, round((retry_at - datetime.now()).total_seconds()))
+        return _asked_pause_s(self.last_response)
 
     def post(self, url: str, body: Any, **options: Any) -> requests.Response:
         """Send a signed request."""

@@ -169,3 +169,39 @@ async def test_ca_is_never_called_without_tls():
     ca.directory = ca.directory.replace(b"https:", b"http:")
     assert "http://localhost" in (await ca.reject()).message
     assert not ca.payloads["/newAccount"]
+
+
+class UnexplainingCa(FailingCa):
+    """Fails a validation as ZeroSSL does: with status 200, no reason, and a day until the next poll."""
+
+    def __init__(self, challenge_fields):
+        super().__init__({})
+        self.challenge_fields = challenge_fields
+        self.status = "pending"
+
+    async def respond(self, request):
+        identifier = {"type": "dns", "value": "shop.example"}
+        challenge = {"type": "http-01", "url": f"{self.url}/challenge", "token": "A" * 43}
+        if request.path == "/newOrder":
+            body = {"status": "pending", "identifiers": [identifier], "authorizations": [f"{self.url}/authz"]}
+        elif request.path == "/authz":
+            body = {"status": self.status, "identifier": identifier, "challenges": [challenge | self.challenge_fields]}
+        elif request.path == "/challenge":
+            self.status = "invalid"
+            body = challenge
+        else:
+            return await super().respond(request)
+        await request.read(2**16)
+        headers = (("replay-nonce", "bm9uY2U"), ("link", f'<{self.url}/authz>;rel="up"'), ("retry-after", "86400"))
+        return Response(headers=headers, body=json.dumps(body).encode())
+
+
+@pytest.mark.parametrize("challenge_fields", [{"error": {}}, {}])
+async def test_validation_that_fails_without_a_reason_says_what_to_check_and_asks_for_no_pause(challenge_fields):
+    async def publish(_response):
+        await trio.lowlevel.checkpoint()
+
+    async with UnexplainingCa(challenge_fields).serving() as account:
+        with pytest.raises(OrderRejectedError, match=r"could not validate shop\.example.*ports 80 and 443") as caught:
+            await order_certificate(order_of(account), publish)
+    assert caught.value.retry_s == 0
