@@ -63,4 +63,5 @@ class SchemaChange:
     DATA_PATHS: Final = 9  # a well-known server gets a volume, into which every node moves its data
     LOG_SECRETS: Final = 9  # every member finds secrets in the logs of a worker
     BUNDLE_LABELS: Final = 9  # every node watches the single writable files of its replicas, and reports a write
+    RESERVATIONS: Final = 9  # a replica may reserve less than its limits
     KEPT_CONTAINERS: Final = 9  # a service records its stopped containers, and every node keeps them

@@ -15,6 +15,7 @@ from consensus.verdict.dependencies import is_meant_to_serve
 from orca.model.ids import ProjectName
 from orca.model.nodes.facts import NodeFacts
 from orca.model.replicas.allocation import AllocationStatus
+from orca.model.spec.service import Reservation
 
 
 def rival_projects(state: ClusterState, observed: ObservedState) -> set[ProjectName]:
@@ -27,7 +28,7 @@ def rival_projects(state: ClusterState, observed: ObservedState) -> set[ProjectN
         for revision in filter(None, (record.current, record.base)):
             spec = revision.spec
             total.add(spec, max(1, record.replicas))
-            if spec.resources.memory_bytes or spec.resources.cpu_milli:
+            if spec.resources.reservation != Reservation():
                 reserving.add(spec.project)
             if spec.resources.gpu is not None:
                 rivals.add(spec.project)

@@ -22,7 +22,7 @@ from consensus.verdict.inputs import rival_projects
 from consensus.verdict.loss import Loss, possible_winners
 from orca.model.failover.protection import GapKind, ProtectionGap
 from orca.model.ids import NodeId, ProjectName, split_service_id
-from orca.model.spec.service import Resources, ServiceSpec
+from orca.model.spec.service import Reservation, Resources, ServiceSpec
 from orca.model.units import WallMs
 
 type Gaps = dict[ProjectName, list[ProtectionGap]]
@@ -121,7 +121,7 @@ class _OwnGaps:
         return not self._loss.fits(spec) and self._loss.fits(replace(spec, resources=Resources()))
 
     def _needs_new_room(self, spec: ServiceSpec) -> bool:
-        if not (spec.resources.memory_bytes or spec.resources.cpu_milli or spec.resources.gpu):
+        if spec.resources.reservation == Reservation() and spec.resources.gpu is None:
             return False
         is_replaced = any(replica.id not in self._before.allocations for replica in self._forecast.active(spec.id))
         return is_replaced or self._forecast.missing(self._before.services[spec.id]) > 0

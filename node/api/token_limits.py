@@ -47,6 +47,7 @@ from orca.model.spec.service import (
     PortSpec,
     Preference,
     ProbeSpec,
+    Reservation,
     Resources,
     RestartSpec,
     RouteSpec,
@@ -304,7 +305,8 @@ LIMITS: Final = (
         "and replicas",
         fields={
             ServiceSpec: "replicas mode priority resources placement scale",
-            Resources: "cpu_milli memory_bytes pids_max gpu",
+            Resources: "cpu_milli memory_bytes pids_max gpu reserved",
+            Reservation: "cpu_milli memory_bytes",
             GpuRequest: "count model memory_bytes",
             PlacementSpec: "labels node spread constraints prefer strategy beside apart_from copies_per_node_max "
             "rebalance architecture",

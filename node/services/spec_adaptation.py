@@ -24,7 +24,7 @@ from orca.model.ingress.published_ports import (
     wants_relay,
 )
 from orca.model.nodes.facts import NodeFacts
-from orca.model.spec.service import RuntimeKind, ServiceSpec
+from orca.model.spec.service import RuntimeKind, ServiceSpec, without_reservation
 from orca.model.volumes.storage import image_volume_paths
 
 
@@ -73,6 +73,11 @@ def _relays_on_loopback(state: ClusterState, spec: ServiceSpec, number: int, *, 
     is_same = (before.ports, before.failover, before.updates) == (spec.ports, spec.failover, spec.updates)
     is_undisturbed = is_same and wants_relay(before, number) and not record.is_stopped
     return is_possible and not is_undisturbed
+
+
+def with_supported_reservation(state: ClusterState, spec: ServiceSpec) -> ServiceSpec:
+    """Reserve the limits while the cluster has a node of 0.7.0, which knows no other reservation."""
+    return spec if state.schema >= SchemaChange.RESERVATIONS else without_reservation(spec)
 
 
 def with_server_volume(state: ClusterState, spec: ServiceSpec) -> ServiceSpec:

@@ -23,7 +23,7 @@ from orca.model.ids import DEFAULT_PROJECT, ProjectName, ServiceId, ServiceName
 from orca.model.services.run_names import runs_to_prune
 from orca.model.services.views import ServiceView
 from orca.model.spec.job_derivation import ONE_OFF, one_off_of, with_command
-from orca.model.spec.service import ContainerImage, Resources, ServiceSpec, WasmModule, WasmWorld
+from orca.model.spec.service import ContainerImage, Reservation, Resources, ServiceSpec, WasmModule, WasmWorld
 
 
 class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
@@ -68,16 +68,19 @@ def run_of(base: ServiceSpec, target: str, command: tuple[str, ...], options: Ru
     if isinstance(base.source, WasmModule) and base.source.world is WasmWorld.HTTP:
         raise InvalidRequestError(f"{target} is an HTTP module and cannot run a command")
     given = options.resources
+    limits = msgspec.structs.replace(
+        base.resources,
+        cpu_milli=base.resources.cpu_milli if given.cpu_milli is None else given.cpu_milli,
+        memory_bytes=base.resources.memory_bytes if given.memory_bytes is None else given.memory_bytes,
+    )
+    # An option that raises a limit reserves more only for a service that reserves its limits.
+    reserves_limits = base.resources.reserved is None and base.resources.reservation != Reservation()
     job = one_off_of(base, target, suffix)
     return msgspec.structs.replace(
         job,
         source=with_command(base.source, command),
         env={**base.env, **options.env},
-        resources=msgspec.structs.replace(
-            base.resources,
-            cpu_milli=base.resources.cpu_milli if given.cpu_milli is None else given.cpu_milli,
-            memory_bytes=base.resources.memory_bytes if given.memory_bytes is None else given.memory_bytes,
-        ),
+        resources=limits if reserves_limits else limits.reserving(base.resources.reservation),
         placement=msgspec.structs.replace(job.placement, node=options.node or base.placement.node),
     )
 

@@ -24,12 +24,14 @@ from orca.model.spec.service import (
     PortSpec,
     ProbeSpec,
     Protocol,
+    Reservation,
     Resources,
     RestartPolicy,
     RestartSpec,
     TcpCheck,
     Ulimit,
 )
+from orca.model.units import Bytes, MilliCpu
 from orca.specs.error_collector import shown
 from orca.specs.field_short_syntax import clean_target, read_argv, read_mode, read_volume, resolve_path
 from orca.specs.gpu import read_gpu
@@ -309,13 +311,21 @@ def read_env(item: Item) -> dict[str, str]:
 
 
 def read_resources(item: Item) -> Resources:
-    """Read `{ cpu, memory, pids, gpu }`."""
-    table = Section(item, ("cpu", "memory", "pids", "gpu"))
-    return Resources(
+    """Read `{ cpu, memory, pids, gpu, reserved }`."""
+    table = Section(item, ("cpu", "memory", "pids", "gpu", "reserved"))
+    limits = Resources(
         cpu_milli=table.read("cpu", Item.cpu, None),
         memory_bytes=table.read("memory", Item.size, None),
         pids_max=table.read("pids", Item.integer, None),
         gpu=table.read("gpu", read_gpu, None),
+    )
+    return limits.reserving(table.read("reserved", _read_reservation, None))
+
+
+def _read_reservation(item: Item) -> Reservation:
+    table = Section(item, ("cpu", "memory"))
+    return Reservation(
+        cpu_milli=table.read("cpu", Item.cpu, MilliCpu(0)), memory_bytes=table.read("memory", Item.size, Bytes(0))
     )
 
 

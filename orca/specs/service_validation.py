@@ -254,6 +254,11 @@ def _resources(spec: ServiceSpec) -> Iterator[Fault]:
         if not low <= resources.memory_bytes <= BYTES_MAX:
             message = f"{resources.memory_bytes} bytes of memory is out of range"
             yield Fault("resources.memory_bytes", message, "at least 6Mi" if is_container else "at least 64Ki")
+    if (reserved := resources.reserved) is not None:
+        cpu_milli_max = resources.cpu_milli or CPU_MILLI_MAX
+        yield from _within("resources.reserved.cpu_milli", reserved.cpu_milli, 0, cpu_milli_max, " millicores")
+        memory_bytes_max = resources.memory_bytes or BYTES_MAX
+        yield from _within("resources.reserved.memory_bytes", reserved.memory_bytes, 0, memory_bytes_max, " bytes")
     if resources.pids_max is not None:
         yield from _within("resources.pids_max", resources.pids_max, 1, 2**22)
     if resources.gpu is not None:

@@ -5,6 +5,7 @@ from collections.abc import Iterable
 from consensus.scheduler.context import SchedulingContext
 from consensus.scheduler.failover.volumes import FailoverProject
 from consensus.scheduler.placement.architecture import architecture_mismatch
+from consensus.scheduler.placement.feasible import cpu_limit_mismatch
 from consensus.scheduler.placement.node_snapshot import NodeSnapshot
 from consensus.state.cluster import ServiceRecord
 from consensus.state.records.failover import FailoverGroup
@@ -26,7 +27,7 @@ def shortages(
         site = situation.places.sites.get(node)
         if site is None or (node == group.owner and all(_is_placed(situation, record) for record in records)):
             continue
-        if reason := _lack_of_room(situation, records, site) or _wrong_architecture(records, site):
+        if reason := _lack_of_room(situation, records, site) or _wrong_hardware(records, site):
             found[node] = reason
     return found
 
@@ -42,8 +43,8 @@ def _lack_of_room(situation: SchedulingContext, records: list[ServiceRecord], si
     needed_memory = 0
     for record in records:
         missing = max(0, record.replicas - usage.replicas_by_service.get(record.id, 0))
-        needed_cpu += missing * (record.spec.resources.cpu_milli or 0)
-        needed_memory += missing * (record.spec.resources.memory_bytes or 0)
+        needed_cpu += missing * record.spec.resources.reservation.cpu_milli
+        needed_memory += missing * record.spec.resources.reservation.memory_bytes
 
     free_memory = max(0, site.facts.memory_bytes - usage.memory_bytes)
     if needed_memory > free_memory:
@@ -54,8 +55,8 @@ def _lack_of_room(situation: SchedulingContext, records: list[ServiceRecord], si
     return ""
 
 
-def _wrong_architecture(records: list[ServiceRecord], site: NodeSnapshot) -> str:
+def _wrong_hardware(records: list[ServiceRecord], site: NodeSnapshot) -> str:
     for record in records:
-        if reason := architecture_mismatch(record.spec, site):
+        if reason := architecture_mismatch(record.spec, site) or cpu_limit_mismatch(record.spec, site.facts):
             return f"{reason}, for {record.spec.name}"
     return ""

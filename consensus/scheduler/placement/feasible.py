@@ -14,7 +14,7 @@ from orca.model.nodes.placement_constraint import attribute_of, parse_constraint
 from orca.model.replicas.replication import replicates_itself
 from orca.model.spec.connectivity import options_of
 from orca.model.spec.gpu import GpuRequest
-from orca.model.spec.service import Protocol, ServiceSpec
+from orca.model.spec.service import Protocol, Resources, RuntimeKind, ServiceSpec
 from orca.model.units import format_bytes, format_cpu
 
 PublishedPort = tuple[int, Protocol]
@@ -51,10 +51,16 @@ restart.
 
 
 class Usage(msgspec.Struct, kw_only=True):
-    """The resources reserved on one node; grows during planning."""
+    """The resources reserved on one node; grows during planning.
+
+    The reservations decide whether a replica fits. The ceilings only rank nodes: they add up the limits, and the
+    reservations of the replicas that have no limit.
+    """
 
     cpu_milli: int = 0
     memory_bytes: int = 0
+    cpu_milli_ceiling: int = 0
+    memory_bytes_ceiling: int = 0
     replicas: int = 0
     gpus: set[str] = set()
     replicas_by_service: dict[ServiceId, int] = {}
@@ -62,19 +68,15 @@ class Usage(msgspec.Struct, kw_only=True):
 
     def add(self, spec: ServiceSpec, number: int = 1) -> None:
         """Reserve `number` more allocations of `spec`."""
-        service, resources = spec.id, spec.resources
-        self.cpu_milli += number * (resources.cpu_milli or 0)
-        self.memory_bytes += number * (resources.memory_bytes or 0)
-        self.replicas += number
+        service = spec.id
+        self._count(spec.resources, number)
         self.replicas_by_service[service] = self.replicas_by_service.get(service, 0) + number
         for published in published_ports(spec) if spec.ports else ():
             self.host_ports.setdefault(published, []).append(service)
 
     def remove(self, spec: ServiceSpec, number: int = 1) -> None:
         """Undo an `add` with the same arguments."""
-        self.cpu_milli -= number * (spec.resources.cpu_milli or 0)
-        self.memory_bytes -= number * (spec.resources.memory_bytes or 0)
-        self.replicas -= number
+        self._count(spec.resources, -number)
         left = self.replicas_by_service[spec.id] - number
         if left:
             self.replicas_by_service[spec.id] = left
@@ -85,6 +87,14 @@ class Usage(msgspec.Struct, kw_only=True):
             holders.remove(spec.id)
             if not holders:
                 del self.host_ports[published]
+
+    def _count(self, resources: Resources, number: int) -> None:
+        reservation = resources.reservation
+        self.cpu_milli += number * reservation.cpu_milli
+        self.memory_bytes += number * reservation.memory_bytes
+        self.cpu_milli_ceiling += number * (resources.cpu_milli or reservation.cpu_milli)
+        self.memory_bytes_ceiling += number * (resources.memory_bytes or reservation.memory_bytes)
+        self.replicas += number
 
 
 class AllowedNodes(msgspec.Struct, frozen=True):
@@ -226,7 +236,8 @@ def _check_architecture(spec: ServiceSpec, site: NodeSnapshot) -> Infeasibility 
 
 def _check_total_capacity(spec: ServiceSpec, node: NodeFacts) -> Infeasibility | None:
     """Compare one allocation's request with the node's total capacity."""
-    cpu, memory = spec.resources.cpu_milli or 0, spec.resources.memory_bytes or 0
+    reservation = spec.resources.reservation
+    cpu, memory = reservation.cpu_milli, reservation.memory_bytes
     if cpu > node.cpu_milli:
         return Infeasibility(
             f"has {format_cpu(node.cpu_milli)} cpu, a replica needs {format_cpu(cpu)}", Outlook.LASTING
@@ -234,6 +245,8 @@ def _check_total_capacity(spec: ServiceSpec, node: NodeFacts) -> Infeasibility |
     if memory > node.memory_bytes:
         has, wants = format_bytes(node.memory_bytes), format_bytes(memory)
         return Infeasibility(f"has {has} memory, a replica needs {wants}", Outlook.LASTING)
+    if reason := cpu_limit_mismatch(spec, node):
+        return Infeasibility(reason, Outlook.LASTING)
     gpu = spec.resources.gpu
     if gpu is not None and (fitting := sum(map(gpu.fits, node.gpus))) < gpu.count:
         has = f"{fitting} of {len(node.gpus)} GPUs that match" if node.gpus else "no GPU"
@@ -243,14 +256,23 @@ def _check_total_capacity(spec: ServiceSpec, node: NodeFacts) -> Infeasibility |
     return None
 
 
+def cpu_limit_mismatch(spec: ServiceSpec, node: NodeFacts) -> str:
+    """Return why Docker on `node` would reject the CPU limit of `spec`, or an empty string."""
+    limit = spec.resources.cpu_milli
+    if limit is None or limit <= node.cpu_milli or spec.runtime is not RuntimeKind.DOCKER:
+        return ""
+    return f"has {format_cpu(node.cpu_milli)} cpu, so Docker rejects a limit of {format_cpu(limit)}"
+
+
 def _check_free_capacity(spec: ServiceSpec, node: NodeFacts, usage: Usage) -> Infeasibility | None:
-    cpu, memory = spec.resources.cpu_milli or 0, spec.resources.memory_bytes or 0
-    if usage.cpu_milli + cpu > node.cpu_milli:
+    reservation = spec.resources.reservation
+    cpu, memory = reservation.cpu_milli, reservation.memory_bytes
+    if cpu and usage.cpu_milli + cpu > node.cpu_milli:
         free = max(0, node.cpu_milli - usage.cpu_milli)
         return Infeasibility(
             f"has {format_cpu(free)} of {format_cpu(node.cpu_milli)} cpu left, a replica needs {format_cpu(cpu)}"
         )
-    if usage.memory_bytes + memory > node.memory_bytes:
+    if memory and usage.memory_bytes + memory > node.memory_bytes:
         free = max(0, node.memory_bytes - usage.memory_bytes)
         return Infeasibility(
             f"has {format_bytes(free)} of {format_bytes(node.memory_bytes)} memory left, a replica needs "

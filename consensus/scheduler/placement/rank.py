@@ -33,15 +33,25 @@ def preference_score(spec: ServiceSpec, site: NodeSnapshot) -> int:
 
 
 def load_of(site: NodeSnapshot, usage: Usage) -> float:
-    """Return the reserved fraction of CPU or memory, whichever is larger."""
-    facts = site.facts
-    return max(usage.cpu_milli / max(1, facts.cpu_milli), usage.memory_bytes / max(1, facts.memory_bytes))
+    """Return the fraction of CPU or memory that the replicas may use, whichever is larger. It can exceed 1."""
+    cpu = usage.cpu_milli_ceiling / max(1, site.facts.cpu_milli)
+    memory = usage.memory_bytes_ceiling / max(1, site.facts.memory_bytes)
+    return max(cpu, memory)
 
 
 def _crowding(site: NodeSnapshot, usage: Usage) -> float:
     """Return the replicas per byte of free memory with one more. Reservations count if they exceed what is in use."""
-    used = max(load_of(site, usage), site.facts.memory_used_percent / 100)
-    return (usage.replicas + 1) / (max(_FREE_MIN, 1 - used) * max(1, site.facts.memory_bytes))
+    facts = site.facts
+    cpu_milli, memory_bytes = max(1, facts.cpu_milli), max(1, facts.memory_bytes)
+    taken = max(usage.cpu_milli / cpu_milli, usage.memory_bytes / memory_bytes, facts.memory_used_percent / 100)
+    free_bytes = max(_FREE_MIN, 1 - taken) * memory_bytes
+
+    # Limits often add up to more than any node has. As a factor, they and the use both still tell such nodes apart.
+    unreserved = max(
+        (usage.cpu_milli_ceiling - usage.cpu_milli) / cpu_milli,
+        (usage.memory_bytes_ceiling - usage.memory_bytes) / memory_bytes,
+    )
+    return (usage.replicas + 1) * (1 + unreserved) / free_bytes
 
 
 def choose_nodes(

@@ -39,6 +39,7 @@ from node.services.spec_adaptation import (
     with_relayed_ports,
     with_server_volume,
     with_stored_marks,
+    with_supported_reservation,
 )
 from node.services.updates.beginning import check_rehearsal
 from node.workloads.images.deploy_pinning import Deployer
@@ -150,6 +151,7 @@ class DeployPlanner:
 
         nodes = [facts for facts in self.observed.nodes.values() if not facts.is_witness]
         specs = (with_relayed_ports(self.replica.state, nodes, spec, is_confined=is_confined) for spec in request.specs)
+        specs = (with_supported_reservation(self.replica.state, spec) for spec in specs)
         return replace(request, specs=tuple(specs)), warnings
 
     async def _validate(

@@ -270,13 +270,43 @@ class ProbeSpec(_Value, frozen=True):
     failure_threshold: int = 3
 
 
+class Reservation(_Value, frozen=True):
+    """CPU and memory of a node that the scheduler keeps for one replica."""
+
+    cpu_milli: MilliCpu = MilliCpu(0)
+    memory_bytes: Bytes = Bytes(0)
+
+
 class Resources(_Value, frozen=True):
-    """Resource limits of one replica. None is unlimited and counts as zero for placement."""
+    """Resource limits of one replica. None is unlimited.
+
+    The replica reserves its limits, unless `reserved` says what it reserves instead.
+    """
 
     cpu_milli: MilliCpu | None = None
     memory_bytes: Bytes | None = None
     pids_max: int | None = None
     gpu: GpuRequest | None = None
+    reserved: Annotated[Reservation | None, Since(9)] = None
+
+    @property
+    def reservation(self) -> Reservation:
+        """What the replica needs to be free on its node."""
+        if self.reserved is not None:
+            return self.reserved
+        return Reservation(cpu_milli=self.cpu_milli or MilliCpu(0), memory_bytes=self.memory_bytes or Bytes(0))
+
+    def reserving(self, reservation: Reservation | None) -> Resources:
+        """Return the same limits with `reservation`, cut to fit them. With None, they are reserved themselves."""
+        plain = msgspec.structs.replace(self, reserved=None)
+        if reservation is None:
+            return plain
+        cpu, memory = reservation.cpu_milli, reservation.memory_bytes
+        usable = Reservation(
+            cpu_milli=min(cpu, self.cpu_milli or cpu), memory_bytes=min(memory, self.memory_bytes or memory)
+        )
+        # Specs are compared by value, and earlier releases can read one that leaves the field unset.
+        return plain if usable == plain.reservation else msgspec.structs.replace(self, reserved=usable)
 
 
 class MountSpec(_Value, frozen=True):
@@ -598,6 +628,11 @@ def without_lifecycle_options(spec: ServiceSpec) -> ServiceSpec:
     )
 
 
+def without_reservation(spec: ServiceSpec) -> ServiceSpec:
+    """Return `spec` as one that reserves its limits."""
+    return msgspec.structs.replace(spec, resources=spec.resources.reserving(None))
+
+
 _NOT_IN_TEMPLATE = (
     *("replicas", "routes", "placement", "deploy", "depends_on", "drain_timeout_s", "restart", "ingress"),
     *("mode", "priority", "preempts", "disconnect", "schedule", "scale", "backup", "standby", "failover"),
@@ -632,6 +667,7 @@ def template_of(spec: ServiceSpec) -> bytes:
 
     Specs with equal templates need no new replicas: they differ only in scale, routes, placement or rollout settings.
     """
+    spec = without_reservation(spec)  # only the scheduler reads it
     plain = canonical(without_lifecycle_options(spec))  # a node applies the other changes to a running replica
     for key in _NOT_IN_TEMPLATE:
         plain.pop(key, None)

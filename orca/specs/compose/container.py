@@ -8,7 +8,7 @@ from typing import Final
 from orca.model.images.build import BuildSpec
 from orca.model.spec.connectivity import with_options
 from orca.model.spec.container_options import DeviceRequest
-from orca.model.spec.service import ContainerImage, LogSpec, PullPolicy, Resources, ServiceSpec
+from orca.model.spec.service import ContainerImage, LogSpec, PullPolicy, Reservation, Resources, ServiceSpec
 from orca.model.units import Bytes, MilliCpu
 from orca.specs.compose.build import read_build
 from orca.specs.compose.top_level_declarations import ComposeService
@@ -65,12 +65,12 @@ def _resource_tables(item: Item | None) -> tuple[Section | None, Section | None]
     if item is None:
         return None, None
     table = Section(item, ("limits", "reservations"), allows_extensions=True)
-    ignored = dict.fromkeys(("cpus", "pids", "generic_resources"), "only Swarm reserves this; Orca reserves the limits")
+    ignored = dict.fromkeys(("pids", "generic_resources"), "only Swarm reserves this")
     return (
         table.read("limits", lambda one: Section(one, ("cpus", "memory", "pids"), allows_extensions=True), None),
         table.read(
             "reservations",
-            lambda one: Section(one, ("memory", "devices"), ignored=ignored, allows_extensions=True),
+            lambda one: Section(one, ("cpus", "memory", "devices"), ignored=ignored, allows_extensions=True),
             None,
         ),
     )
@@ -82,7 +82,10 @@ def _device_requests(section: Section, reservations: Section | None) -> tuple[De
 
 
 def read_resources(section: Section, item: Item | None) -> Resources:
-    """Read `deploy.resources.limits`, falling back to `cpus`, `mem_limit` and `pids_limit`. Zero is no limit."""
+    """Read `deploy.resources`, falling back to `cpus`, `mem_limit`, `pids_limit` and `mem_reservation`.
+
+    Zero is no limit. As in Compose, a limit is a ceiling and reserves nothing.
+    """
     pids = section.read("pids_limit", Item.integer, None)
     cpu, memory = section.read("cpus", _read_cpus, None), section.read("mem_limit", _read_memory, None)
     limits, reservations = _resource_tables(item)
@@ -90,12 +93,22 @@ def read_resources(section: Section, item: Item | None) -> Resources:
         cpu = limits.read("cpus", _read_cpus, cpu)
         memory = limits.read("memory", _read_memory, memory)
         pids = limits.read("pids", Item.integer, pids)
-    return Resources(
+    resources = Resources(
         cpu_milli=cpu,
         memory_bytes=memory,
         pids_max=pids if pids is not None and pids > 0 else None,
         gpu=exclusive_gpus(_device_requests(section, reservations)),
     )
+    return resources.reserving(_read_reservation(section, reservations))
+
+
+def _read_reservation(section: Section, reservations: Section | None) -> Reservation:
+    cpu = MilliCpu(0)
+    memory = section.read("mem_reservation", read_size, None) or Bytes(0)
+    if reservations is not None:
+        cpu = reservations.read("cpus", _read_cpus, None) or cpu
+        memory = reservations.read("memory", read_size, None) or memory
+    return Reservation(cpu_milli=cpu, memory_bytes=memory)
 
 
 def _read_cpus(item: Item) -> MilliCpu | None:

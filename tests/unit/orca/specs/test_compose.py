@@ -19,6 +19,7 @@ from orca.model.spec.service import (
     PortSpec,
     Protocol,
     PullPolicy,
+    Reservation,
     Resources,
     RestartPolicy,
     RestartSpec,
@@ -82,7 +83,7 @@ def test_example_loads_unmodified() -> None:
     web, api, db = (specs[name] for name in ("web", "api", "db"))  # type: ignore[index]
     assert web.env == {"API_URL": "http://api:9000", "DEBUG": "no"}
     assert web.replicas == 2
-    assert web.resources == Resources(cpu_milli=250, memory_bytes=64 * 2**20, pids_max=64)  # type: ignore[arg-type]
+    assert web.resources == Resources(cpu_milli=250, memory_bytes=64 * 2**20, pids_max=64, reserved=Reservation())  # type: ignore[arg-type]
     assert web.routes == (RouteSpec(domain="shop.localhost"),)
     assert web.healthcheck.start_period_s == 10.0
     assert web.depends_on == (DependencySpec(service=api.name, condition=DependencyCondition.HEALTHY),)
@@ -254,7 +255,8 @@ def test_rollout_limits_and_placement_of_deploy_are_used() -> None:
         "  labels: {a: b}"
     )
     assert spec.replicas == 4
-    assert spec.resources == Resources(cpu_milli=500, memory_bytes=64 * 2**20)  # type: ignore[arg-type]
+    reserved = Reservation(memory_bytes=32 * 2**20)  # type: ignore[arg-type]
+    assert spec.resources == Resources(cpu_milli=500, memory_bytes=64 * 2**20, reserved=reserved)  # type: ignore[arg-type]
     deploy = spec.deploy
     assert (deploy.order, deploy.max_surge, deploy.max_unavailable) == (UpdateOrder.STOP_FIRST, 0, 2)
     assert deploy.min_healthy_time_s == 5.0
