@@ -60,6 +60,7 @@ class SchemaChange:
     UNDO_MARKS: Final = 8  # a restore records whether it undoes another
     TOKEN_SUBJECTS: Final = 8  # the audit log names an API token, and not only its ID
 
+    AUTOMATIC_HTTPS: Final = 9  # every node serves the public certificate that a new domain gets without a setting
     DATA_PATHS: Final = 9  # a well-known server gets a volume, into which every node moves its data
     LOG_SECRETS: Final = 9  # every member finds secrets in the logs of a worker
     BUNDLE_LABELS: Final = 9  # every node watches the single writable files of its replicas, and reports a write

@@ -215,7 +215,7 @@ LIMITS: Final = (
         "No route, redirect, certificate or TLS passthrough that [overlaps another project](#domains)",
         fields={
             RouteSpec: "domain path methods headers redirect",
-            IngressSpec: "tls acme passes_tls preview_header",
+            IngressSpec: "tls acme uses_ingress_ca automatic_domains passes_tls preview_header",
         },
     ),
     Limit(

@@ -143,6 +143,7 @@ def _routed(record: ServiceRecord, targets: list[Target], hold: WriteHold | None
         queue_timeout_s=queue_timeout_s(record),
         queue_max=max(spec.ingress.queue_max, SHUT_QUEUE_MAX if _is_restarting(record) else 0),
         to_https=spec.ingress.https is HttpsMode.REDIRECT or spec.ingress.passes_tls,
+        automatic_redirects=spec.ingress.automatic_redirects,
         rules=spec.ingress.rules,
         tcp=spec.ingress.tcp,
         udp=spec.ingress.udp,

@@ -126,6 +126,8 @@ def _describe_rules(record: ServiceRecord, spec: RouteSpec) -> Iterator[str]:
     """Yield a short description of each rule that applies to the route."""
     if served_spec(record).ingress.https is HttpsMode.REDIRECT:
         yield "HTTPS only"
+    elif (spec.domain or "").lower() in served_spec(record).ingress.automatic_redirects:
+        yield "automatic HTTPS"
     if spec.strip_path:
         yield f"{spec.path} becomes {spec.new_path or '/'}"
     if served_spec(record).ingress.copy_max:

@@ -30,7 +30,7 @@ TLS. `tls_server_socket` wraps a socket with the same interface, so both paths s
 `CertificateTable` (`sni_table`); replacing it does not affect open connections. An unknown name gets a TLS alert, and a
 plaintext client gets an error page. HTTP/2 requests are translated to HTTP/1.1 (`http2`). If a service asks for it,
 plaintext requests for a name with a certificate get a 308 to HTTPS, unless a trusted load balancer reports that the
-client used TLS.
+client used TLS. An automatic redirect is more careful (`ProxyState.should_redirect`).
 
 Passthrough. `tcp_passthrough` forwards a service's TCP ports, and TLS that the replica terminates; `udp_passthrough`
 forwards datagrams. For TLS passthrough and ACME validation (`acme_challenges`), the ClientHello is parsed before the

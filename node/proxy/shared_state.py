@@ -19,6 +19,7 @@ from node.proxy.byte_relay import TunnelHold
 from node.proxy.errors import RejectedRequestError
 from node.proxy.holding.confirmations import ProxyConfirmations
 from node.proxy.holding.held_output import HeldOutput, SharedBacklog
+from node.proxy.http1.header_forwarding_rules import is_forwarded
 from node.proxy.http1.header_parser import Field, RequestHead
 from node.proxy.http1.path_normalization import stays_below
 from node.proxy.limits import ProxyLimits
@@ -237,6 +238,20 @@ class ProxyState:
     def origin_of(self, fields: Sequence[Field], peer: str, connected: Connected) -> Origin:
         """Return the origin of a request with `fields`, received from `peer` over `connected`."""
         return origin_of(fields, peer, b"https" if is_secure(connected) else b"http", self.is_trusted)
+
+    def should_redirect(self, route: Route, host: str, fields: Sequence[Field]) -> bool:
+        """Return whether a request over plain HTTP belongs on HTTPS. `fields` must include its forwarding headers.
+
+        Nobody has asked for an automatic redirect, so it must break nothing. It waits for the public certificate,
+        because browsers remember a 308. It also spares what a CDN or a tunnel may have received over HTTPS, whose
+        client would be sent round in a loop. Believing a stranger about that gives nobody any rights.
+        """
+        if not route.has_automatic_redirect:
+            return route.to_https
+        chain = self.certificates.find(host)
+        if chain is None or chain.is_from_ingress_ca:
+            return False
+        return not is_forwarded(fields) or origin_of(fields, "", b"", lambda _: True).scheme == b"http"
 
     def https_url(self, head: RequestHead, *, allows_address: bool = False) -> str | None:
         """Return the HTTPS URL for `head`, or None if its host has no certificate or TLS is not served.

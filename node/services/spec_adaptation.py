@@ -144,6 +144,12 @@ def adaptation_notes(state: ClusterState, specs: Sequence[ServiceSpec]) -> Itera
                 "The hosts' firewalls must allow that, and rules in DOCKER-USER do not restrict it"
             )
 
+        if domains := [
+            domain for domain in spec.ingress.automatic_domains if domain not in before.ingress.automatic_domains
+        ]:
+            redirect = ", and then redirects plain HTTP" if spec.ingress.automatic_redirects else ""
+            yield f"{name} gets a public certificate for {', '.join(domains)}{redirect}"
+
         published = {port.host_port for port in spec.ports}
         if returned := relayed_before.intersection(published).difference(spec.relayed_ports):
             ports = describe_ports(returned)

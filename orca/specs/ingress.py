@@ -15,10 +15,11 @@ from orca.specs.secret_files import secret_or_file
 from orca.specs.typed_cursor import Item, Section
 from orca.specs.value_checks import ENTRIES_MAX
 
-_WORDS: Final = ("acme", "passthrough")
+_WORDS: Final = ("acme", "internal", "passthrough")
 _PORT_ALLOWED: Final = '5432, or "6380:6379" to forward to a different replica port'
 _ALLOWED: Final = (
-    '"acme", "passthrough", or a certificate and key, each a file path or a secret such as "${secrets.web_key}"'
+    '"acme", "internal", "passthrough", or a certificate and key, each a file path or a secret such as '
+    '"${secrets.web_key}"'
 )
 _KEYS: Final = (
     *("queue_timeout", "queue_max", "https", "tls", "tcp", "udp", "proxy_protocol", "protocol", "tunnel"),
@@ -62,6 +63,7 @@ def read_ingress(item: Item | None, origins: dict[str, Item], service: ServiceNa
         https=table.read("https", lambda one: one.choice({mode.value: mode for mode in HttpsMode}), default.https),
         tls=None if word in _WORDS else table.read("tls", lambda one: _read_tls(one, service, context), None),
         acme=word == "acme",
+        uses_ingress_ca=word == "internal",
         tcp=table.read("tcp", lambda one: _read_ports(one, origins, "tcp"), default.tcp),
         udp=table.read("udp", lambda one: _read_ports(one, origins, "udp"), default.udp),
         passes_tls=word == "passthrough",
@@ -174,7 +176,7 @@ def find_page_faults(spec: ServiceSpec) -> Iterator[Fault]:
 def _read_tls(item: Item, service: ServiceName, context: Context) -> TlsSpec | None:
     """Read `{ certificate, key }`, each a secret or a file. A file's content is stored as a secret."""
     if not item.is_table:
-        item.refuse('tls must be a table, "acme" or "passthrough"', _ALLOWED)
+        item.refuse('tls must be a table, "acme", "internal" or "passthrough"', _ALLOWED)
         return None
     table = Section(item, ("certificate", "key"))
     found: dict[str, str] = {}

@@ -438,7 +438,7 @@ def _public_names(spec: ServiceSpec) -> Iterator[Fault]:
     for domain in domains:
         if reason := why_not_public(domain):
             message = f"a public CA cannot certify {domain}: {reason}"
-            yield Fault("ingress.acme", message, "a public domain, or omit tls to use the cluster CA")
+            yield Fault("ingress.acme", message, "a public domain, or omit tls to get one only for the public domains")
 
 
 def _relayed(spec: ServiceSpec) -> Iterator[Fault]:

@@ -16,14 +16,14 @@ change: the key must match, the names must cover the service's domains, and the 
 or expiring certificate raises an event; the previous one is served while it is valid, then the ingress CA takes over.
 Every node serves every domain and so receives the key: to keep it off workers, terminate TLS elsewhere.
 
-**Public certificates** (`acme_orders`, `acme_certificate_loader`). If a service has `tls = "acme"` and a public CA is
-configured, the leader orders one per domain (`node.ingress.acme`), claiming it in the log first to prevent duplicate
-orders. The CA may reach any node, so all live nodes serve the challenge response (`challenge_broadcast`,
-`node.proxy.acme_challenges`), or an operator's program publishes it in DNS (`dns_hook`). The certificate and key are
-stored as internal secrets, which each node decrypts or fetches from a member. Renewal happens at two thirds of the
-lifetime, or earlier if the CA, polled twice a day, requests it (RFC 9773). A failed domain is retried after 2, 6, 18
-minutes, up to 12 hours (`renewal_policy`). A certificate that no service needs is neither served nor renewed, but stays
-until it expires.
+**Public certificates** (`acme_orders`, `acme_certificate_loader`). If a public CA is configured, the leader orders one
+for each domain that `automatic_https` has chosen or whose service has `tls = "acme"` (`node.ingress.acme`), claiming it
+in the log first to prevent duplicate orders. The CA may reach any node, so all live nodes serve the challenge response
+(`challenge_broadcast`, `node.proxy.acme_challenges`), or an operator's program publishes it in DNS (`dns_hook`). The
+certificate and key are stored as internal secrets, which each node decrypts or fetches from a member. Renewal happens
+at two thirds of the lifetime, or earlier if the CA, polled twice a day, requests it (RFC 9773). A failed domain is
+retried after 2, 6, 18 minutes, up to 12 hours (`renewal_policy`). A certificate that no service needs is neither served
+nor renewed, but stays until it expires.
 
 **Timing.** A leaf is valid for a week, is served within a second of its domain's deploy, and is renewed at two thirds
 of its lifetime, with jitter (`node.cluster.pki.renewal_policy`). Signing failures are retried with backoff while

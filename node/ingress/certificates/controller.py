@@ -212,6 +212,6 @@ def _make_leaves(
         if certificate:
             begins, ends = lifetime_of(load_certificate(certificate))
             life = Lifetime(not_before_ms=begins, not_after_ms=ends, authority=authority)
-            chain = Chain(names=names, pem=key_pem + pem_of(certificate).encode())
+            chain = Chain(names=names, pem=key_pem + pem_of(certificate).encode(), is_from_ingress_ca=True)
             made[names] = Leaf(chain=chain, life=life, renew_at_ms=renew_at_ms(life, random.random()))
     return made

@@ -25,7 +25,7 @@ _ADVICE: Final = {
     "unauthorized": "another server responded for the domain: point it only at nodes of this cluster",
     "caa": "the domain's CAA record in DNS allows only other CAs: add this one",
     "rateLimited": "use one wildcard certificate for many domains, or wait",
-    "rejectedIdentifier": "choose a domain that the CA accepts, or use the cluster's ingress CA",
+    "rejectedIdentifier": "choose a domain that the CA accepts, or use the cluster's ingress CA with `tls: internal`",
     "externalAccountRequired": "this CA requires an external account: `orca certs use --key-id ID --key-secret NAME`",
 }
 
@@ -38,9 +38,10 @@ def public_domains(state: ClusterState) -> dict[str, ServiceId]:
         found[dashboard] = DASHBOARD_SERVICE
 
     for record in state.service_table.where(_uses_acme):
-        for route in (route for spec in specs_with_domains(record) if spec.ingress.acme for route in spec.routes):
-            if route.domain is not None:
-                found.setdefault(normalize_host(route.domain), record.id)
+        for spec in specs_with_domains(record):
+            asked = [route.domain for route in spec.routes if route.domain is not None and spec.ingress.acme]
+            for domain in (*asked, *spec.ingress.automatic_domains):
+                found.setdefault(normalize_host(domain), record.id)
     return found
 
 
@@ -93,4 +94,4 @@ def advice_on(kind: str) -> str:
 
 
 def _uses_acme(record: ServiceRecord) -> bool:
-    return any(spec.ingress.acme for spec in specs_with_domains(record))
+    return any(spec.ingress.acme or spec.ingress.automatic_domains for spec in specs_with_domains(record))

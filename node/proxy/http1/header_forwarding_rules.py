@@ -62,6 +62,12 @@ def may_reuse_after(head: RequestHead) -> bool:
     return not head.has_body or head.method in BODY_USUAL
 
 
+def is_forwarded(fields: Iterable[Field]) -> bool:
+    """Return whether a request says that it has passed another proxy."""
+    names = {name.lower() for name, _ in fields}
+    return bool(names & FORWARDING_HEADERS - {b"x-request-id"})
+
+
 def without(fields: Iterable[Field], names: Iterable[bytes]) -> list[Field]:
     """Return `fields` without `names` or their look-alikes: CGI-style servers read `X_User` as `X-User`."""
     cut = {normalize_header_name(name) for name in names}

@@ -69,8 +69,9 @@ class RoutedService(msgspec.Struct, frozen=True, kw_only=True):
     `main_port` is the default port for routes, or None if there is none. `weights` is the percentage of requests per
     revision; if empty, all targets are equal. While no replica is ready, up to `queue_max` requests wait for
     `queue_timeout_s` each. `to_https` redirects plaintext requests for domains that have a certificate. Activity is
-    tracked if the service `may_sleep`. For `copy_max`, `has_breaker`, `tcp`, `udp`, `passes_tls` and `proxy_protocol`,
-    see `IngressSpec`. `hold` is set if the service fails over, and comes from the same state as `targets`.
+    tracked if the service `may_sleep`. For `automatic_redirects`, `copy_max`, `has_breaker`, `tcp`, `udp`, `passes_tls`
+    and `proxy_protocol`, see `IngressSpec`. `hold` is set if the service fails over, and comes from the same state as
+    `targets`.
 
     The service publishes `shared_http` and `shared_tls`, which are the ingress's own ports. It gets the names that no
     route claims there, at its `unready_targets` if it has no others. The output on `unheld_ports` does not wait.
@@ -108,6 +109,7 @@ class RoutedService(msgspec.Struct, frozen=True, kw_only=True):
     unheld_ports: tuple[int, ...] = ()
     is_shut: bool = False
     has_former_routes: bool = False
+    automatic_redirects: tuple[str, ...] = ()
 
     def holds_port(self, listen: int) -> bool:
         """Return whether the output on a port of the host waits for a standby if the service fails over."""
@@ -156,6 +158,7 @@ class Route(msgspec.Struct, frozen=True, kw_only=True):
     queue_timeout_s: float = 0.0
     queue_max: int = 0
     to_https: bool = False
+    has_automatic_redirect: bool = False
     new_path: str = ""
     care: RoutePolicy | None = None
     branches: tuple[Route, ...] = ()
@@ -601,6 +604,7 @@ def _route_of(service: RoutedService, spec: RouteSpec) -> Route:
         queue_max=service.queue_max,
         is_shut=service.is_shut,
         to_https=service.to_https,
+        has_automatic_redirect=normalize_host(spec.domain or "") in service.automatic_redirects,
         new_path=spec.new_path,
         care=_policy_of(service, spec),
         pages=service.pages,

@@ -3,6 +3,7 @@
 from collections.abc import Iterable
 
 import msgspec
+from msgspec.structs import replace
 
 from node.proxy.routing.route_table import normalize_host
 
@@ -15,6 +16,7 @@ class Chain(msgspec.Struct, frozen=True, kw_only=True):
 
     names: tuple[str, ...]
     pem: bytes
+    is_from_ingress_ca: bool = False
 
     def __repr__(self) -> str:
         return f"Chain({', '.join(self.names)})"
@@ -49,7 +51,7 @@ class CertificateTable:
         names: dict[bytes, list[str]] = {}
         for name, chain in self._by_name.items():
             names.setdefault(chain.pem, []).append(name)
-        return {pem: Chain(names=tuple(found), pem=pem) for pem, found in names.items()}
+        return {pem: replace(self._by_name[found[0]], names=tuple(found)) for pem, found in names.items()}
 
     def serves(self, pem: bytes) -> bool:
         """Return whether the table serves the chain `pem`."""

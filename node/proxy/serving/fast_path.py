@@ -201,7 +201,9 @@ class FastConnection:
         if self._heard != (request.host_line, request.hearsay):
             self._update_origin(request)
         route = tools.traffic.find(request.host, request.path)
-        if route is None or (route.to_https and not self.origin.is_secure):
+        if route is None or (
+            not self.origin.is_secure and tools.traffic.should_redirect(route, request.host, request.hearsay)
+        ):
             self._to_slow_path()
             return
         self._consumed = end + 4 + request.length

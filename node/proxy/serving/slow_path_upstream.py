@@ -179,7 +179,7 @@ class Exchange:
             if begun:
                 self._since -= begun.waited_s
                 self._adopt_policy(route.care, begun.visit)
-            elif route.to_https or route.care is not None:
+            elif route.to_https or route.has_automatic_redirect or route.care is not None:
                 await self._admit(route)
             target = begun.target if begun else self._choose(route, tried)
             if target is None:
@@ -241,7 +241,7 @@ class Exchange:
         """
         if route.is_published and is_secure(self._client.socket):  # the service publishes port 80, not this one
             raise RejectedRequestError(404, may_keep_alive=not self._head.has_body)
-        if route.to_https and not self.origin.is_secure:
+        if not self.origin.is_secure and self._traffic.should_redirect(route, self._head.host, self._head.fields):
             place = self._traffic.https_url(self._head)
             if place is not None:
                 raise RejectedRequestError(308, may_keep_alive=not self._head.has_body, location=place)

@@ -20,6 +20,7 @@ from node.core.state.freshness import StateReader
 from node.core.state.observed_state_watch import WatchedObservedTable
 from node.core.state.proposer import Proposer
 from node.ingress.certificates.acme_api_operations import check_public
+from node.ingress.certificates.automatic_https import with_automatic_https
 from node.ingress.certificates.key_pair_validation import check_pairs
 from node.network.denied_destinations import check_destinations
 from node.services import request_to_command
@@ -152,7 +153,11 @@ class DeployPlanner:
         nodes = [facts for facts in self.observed.nodes.values() if not facts.is_witness]
         specs = (with_relayed_ports(self.replica.state, nodes, spec, is_confined=is_confined) for spec in request.specs)
         specs = (with_supported_reservation(self.replica.state, spec) for spec in specs)
-        return replace(request, specs=tuple(specs)), warnings
+        source = None if request.copy is None else request.copy.source
+        adapted = with_automatic_https(
+            self.replica.state, tuple(specs), new_preview_source=source, is_confined=is_confined
+        )
+        return replace(request, specs=adapted), warnings
 
     async def _validate(
         self, request: DeployRequest, deployer: Deployer, *, needs_blobs: bool

@@ -46,12 +46,13 @@ def _routed_page(spec: ServiceSpec, route: RouteSpec, path: str) -> Page:
     if route.strip_path:
         rest = path.removeprefix(route.path.rstrip("/")).removeprefix("/")
         target = f"{route.new_path.rstrip('/')}/{rest}"
+    is_redirected = (route.domain or "").lower() in spec.ingress.automatic_redirects
     return Page(
         address=f"{host}{path}",
         port=route.port or spec.main_port or 0,
         host=host,
         path=target,
-        scheme="https" if spec.ingress.https is HttpsMode.REDIRECT else "http",
+        scheme="https" if is_redirected or spec.ingress.https is HttpsMode.REDIRECT else "http",
         prefix=None if route.strip_path else route.path,
     )
 

@@ -16,7 +16,8 @@ certs_command = CommandGroup(
     "certs",
     default="ls",
     more=(
-        'A service requests a certificate with tls = "acme" in [service.ingress]. Certificates are ordered and '
+        "Once the cluster has a CA, each new public domain gets a certificate. One that was served earlier needs "
+        'tls = "acme" in [service.ingress]. Certificates are ordered and '
         "renewed automatically and served by every node. Until one is issued, the ingress CA provides a temporary "
         "certificate. No CA is contacted before you run `orca certs use --agree`."
     ),
@@ -74,7 +75,9 @@ async def _use(session: Session, contacts: tuple[str, ...], agree: bool, staging
             key_id=values["key_id"],
             key_secret=values["key_secret"],
         )
-        session.console.result(await client.use_issuer(request), f"now using ACME directory {request.directory}")
+        reply = await client.use_issuer(request)
+    scope = 'new public domains get its certificates; one that is already served needs tls = "acme"'
+    session.console.result(reply, f"now using ACME directory {request.directory}\n{scope}")
 
 
 @certs_command.subcommand("off", examples=["orca certs off"])
@@ -109,7 +112,7 @@ def _show(reply: CertificatesReply, console: Console) -> None:
             f"ACME directory: {clean(reply.issuer.directory)}, terms accepted by {clean(reply.issuer.agreed_by)}", "dim"
         )
     if not reply.certificates:
-        console.line('no service requests a public certificate; set tls = "acme" in [service.ingress]', "dim")
+        console.line('no domain has a public certificate; deploy a new one, or set tls = "acme"', "dim")
         return
     now_ms = reply.observation.at_ms
 

@@ -155,7 +155,7 @@ def _public_ports(one: ServicePlan, console: Console) -> None:
         console.line(f"    to serve port {one.unrouted_port} at a domain with HTTPS, add to the service:", "dim")
         console.line("      x-orca:", "dim")
         console.line(f"        routes: [{{domain: app.example.com, port: {one.unrouted_port}}}]", "dim")
-        console.line("        ingress: {tls: acme, https: redirect}", "dim")
+        console.line("    and once for the cluster, run `orca certs use EMAIL --agree` before that deploy", "dim")
 
 
 def _field(change: FieldChange, console: Console) -> None:

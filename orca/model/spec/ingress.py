@@ -1,10 +1,11 @@
 """Per-service settings of the ingress proxy."""
 
 import enum
-from typing import Final
+from typing import Annotated, Final
 
 import msgspec
 
+from orca.model.compatibility.fields import Since
 from orca.model.spec.route_rules import NO_RULES, RouteRules
 
 
@@ -59,8 +60,10 @@ class IngressSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
     503 immediately. `queue_max` limits the waiting requests per node; further ones get 503. Requests do not wait for a
     stopped service or one scaled to zero.
 
-    `https` controls plain HTTP requests. `tls` is a user-provided certificate; without it, the cluster CA or, with
-    `acme`, the public CA issues one. `rules` apply to every route without its own.
+    `https` controls plain HTTP requests. `tls` is a user-provided certificate. With `acme` the public CA issues one,
+    and with `uses_ingress_ca` the cluster does. Without these settings, the `automatic_domains` get a public
+    certificate and a redirect, and other domains get neither. The cluster fills that field in at a deploy, and ignores
+    it in requests. `rules` apply to every route without its own.
 
     `tcp` and `udp` forward raw ports. `passes_tls` forwards TLS for the service's domains without terminating it.
     `proxy_protocol` is the PROXY protocol version (1 or 2; 0 is off) sent on forwarded connections.
@@ -79,7 +82,7 @@ class IngressSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
 
     queue_timeout_s: float = 5.0
     queue_max: int = 100
-    https: HttpsMode = HttpsMode.BOTH
+    https: HttpsMode | None = None
     tls: TlsSpec | None = None
     rules: RouteRules = NO_RULES
     protocol: CopyProtocol = CopyProtocol.HTTP
@@ -97,6 +100,13 @@ class IngressSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
     unheld_ports: tuple[int, ...] = ()
     tunnel: bool | None = None
     unheld_calls: tuple[str, ...] = ()
+    uses_ingress_ca: Annotated[bool, Since(9)] = False
+    automatic_domains: Annotated[tuple[str, ...], Since(9)] = ()
+
+    @property
+    def automatic_redirects(self) -> tuple[str, ...]:
+        """The domains that redirect to HTTPS without a setting, once they have their public certificate."""
+        return self.automatic_domains if self.https is None else ()
 
 
 _PRIVATE_SUFFIXES: Final = ("localhost", "local", "internal", "lan", "home.arpa", "invalid", "onion")

@@ -575,8 +575,11 @@ class ServiceSpec(_Value, frozen=True):
 
     def as_written(self) -> ServiceSpec:
         """Return the spec without the fields that the cluster fills in."""
+        ingress = self.ingress
+        if ingress.automatic_domains:
+            ingress = msgspec.structs.replace(ingress, automatic_domains=())
         return msgspec.structs.replace(
-            self, relayed_ports=(), has_append_only_file=False, holds_calls=False, is_tunnel=False
+            self, ingress=ingress, relayed_ports=(), has_append_only_file=False, holds_calls=False, is_tunnel=False
         )
 
 

@@ -25,6 +25,14 @@ domains = ["one.example", "two.example", "three.example", "lost.example"]
 tls = "acme"
 tcp = "{relayed}:80"
 """
+WITHOUT_SETTING = """
+[[service]]
+name = "blog"
+runtime = "wasm"
+module = "hello.wat"
+port = 80
+domains = [{domains}]
+"""
 
 
 def shown(number: int, port: int, name: str, roots: str) -> str:
@@ -41,11 +49,11 @@ def shown(number: int, port: int, name: str, roots: str) -> str:
         return ""
 
 
-def responds_at(host: str, port: int) -> bool:
+def responds_at(host: str, port: int, domain: bytes = b"x", status: bytes = b"200") -> bool:
     try:
         with socket.create_connection((host, port), timeout=10) as connection:
-            connection.sendall(b"GET / HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")
-            return connection.recv(64).startswith(b"HTTP/1.1 200")
+            connection.sendall(b"GET / HTTP/1.1\r\nHost: %b\r\nConnection: close\r\n\r\n" % domain)
+            return connection.recv(64).startswith(b"HTTP/1.1 " + status)
     except OSError:
         return False
 
@@ -71,6 +79,7 @@ def test_any_node_answers_acme_challenges_and_a_lost_node_delays_no_order(tmp_pa
         for number, name in enumerate(("one.example", "two.example", "three.example", "lost.example")):
             ca.dns("add-a", host=f"{name}.", addresses=[f"127.0.0.{number + 1}"])
 
+        first.cli("deploy", first.file("blog.toml", WITHOUT_SETTING.format(domains='"old.example"'))).good()
         roots = first.file("roots.pem", ca.roots)
         use = ("certs", "use", "ops@shop.example", "--directory", ca.directory, "--roots", roots)
         assert "--agree" in first.cli(*use).err
@@ -106,6 +115,19 @@ def test_any_node_answers_acme_challenges_and_a_lost_node_delays_no_order(tmp_pa
         until(lambda: "" not in everywhere("lost.example"), "every node serves the repaired domain", SETTLE_S)
         until(lambda: not before & everywhere("one.example"), "every node serves the renewed certificate", SETTLE_S)
         assert order_of(first, "lost.example")["failures"] == 0
+
+        # Without a setting, only a new public domain gets a certificate, and it is redirected once it has that.
+        ca.dns("add-a", host="new.example.", addresses=["127.0.0.2"])
+        ca.dns("add-a", host="away.example.", addresses=["127.0.0.4"])
+        domains = '"old.example", "new.example", "away.example", "new.test"'
+        blog = first.file("blog.toml", WITHOUT_SETTING.format(domains=domains))
+        deployed = first.cli("deploy", blog).good()
+        assert "gets a public certificate for away.example, new.example" in deployed.out + deployed.err
+        until(lambda: all(responds_at(host, http_port, b"new.example", b"308") for host in hosts), "it redirects")
+        assert "" not in everywhere("new.example")
+        for domain in (b"old.example", b"away.example", b"new.test"):
+            assert responds_at(hosts[0], http_port, domain), domain
+        assert first.cli("deploy", blog, "--json").good().out.count('"nothing"') == 1
 
         # A service that is removed and deployed again gets the same certificates.
         kept = everywhere("two.example")

@@ -51,7 +51,7 @@ def problems(path, value):
 
 def string(path):
     if path == "ingress.tls":
-        return {"enum": ["acme", "passthrough"]}
+        return {"enum": ["acme", "internal", "passthrough"]}
     choices = [one.allowed for one in problems(path, '"?"') if one.message.startswith("unknown value")]
     return {"enum": choices[0].split(", ")} if choices else reference("string")
 

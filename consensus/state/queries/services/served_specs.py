@@ -34,7 +34,11 @@ def served_spec(record: ServiceRecord) -> ServiceSpec:
     claims = {route.claim for route in new.routes}
     routes = (*new.routes, *(route for route in old_routes if route.claim not in claims))
     tcp, udp = _joined(new.ingress.tcp, old.ingress.tcp), _joined(new.ingress.udp, old.ingress.udp)
-    return replace(new, routes=routes, ingress=replace(new.ingress, tcp=tcp, udp=udp))
+    new_domains = {(route.domain or "").lower().removesuffix(".") for route in new.routes}
+    kept_domains = (domain for domain in old.ingress.automatic_domains if domain not in new_domains)
+    automatic_domains = (*new.ingress.automatic_domains, *kept_domains)
+    ingress = replace(new.ingress, tcp=tcp, udp=udp, automatic_domains=automatic_domains)
+    return replace(new, routes=routes, ingress=ingress)
 
 
 def specs_with_domains(record: ServiceRecord) -> tuple[ServiceSpec, ServiceSpec]:

@@ -6,6 +6,7 @@ import pytest
 from node.proxy.routing.sni_table import Chain, build_certificate_table
 from orca.model.ids import SpecRevision
 from orca.model.spec.route_rules import RouteRules
+from orca.model.spec.service import RouteSpec
 from tests.process.node.proxy.tls_world import CLOSING_GET, GET, connect, show
 from tests.support.certificates import TestAuthority
 from tests.support.node.proxy.proxy_world import proxy_world
@@ -56,6 +57,34 @@ async def test_no_redirect_loop_behind_a_trusted_tls_terminating_proxy(authority
         said = CLOSING_GET[:-2] + b"X-Forwarded-Proto: https\r\n\r\n"
         assert (await world.ask(said)).startswith(b"HTTP/1.1 200 ")
         assert (await world.ask(said.replace(b": https", b": http"))).startswith(b"HTTP/1.1 308 ")
+
+
+@pytest.mark.parametrize("more", [b"", b"TE: trailers\r\nConnection: te\r\n"], ids=["fast path", "slow path"])
+async def test_automatic_redirect_waits_for_the_public_certificate_and_never_loops(authority, more):
+    async with proxy_world() as world:
+        upstream = await world.upstream()
+        routes = (RouteSpec(domain="a.example"), RouteSpec(domain="b.example"))
+        world.route(upstream.target, routes=routes, automatic_redirects=("a.example",))
+
+        async def status(*lines, host=b"a.example"):
+            head = CLOSING_GET[:-2].replace(b"a.example", host) + more + b"".join(line + b"\r\n" for line in lines)
+            return int((await world.ask(head + b"\r\n")).split()[1])
+
+        interim = Chain(names=("a.example",), pem=authority.chain("a.example"), is_from_ingress_ca=True)
+        as_in_a_worker = build_certificate_table([interim]).chains().values()
+        world.proxy.set_certificates(build_certificate_table(as_in_a_worker))
+        assert await status() == 200
+
+        show(world, authority, "a.example", "b.example")
+        assert await status() == 308
+        assert await status(b"X-Request-Id: 1") == 308
+        assert await status(host=b"b.example") == 200
+
+        assert await status(b"X-Forwarded-For: 192.0.2.7", b"X-Forwarded-Proto: http") == 308
+        assert await status(b"X-Forwarded-For: 192.0.2.7", b"X-Forwarded-Proto: https") == 200
+        assert await status(b"Forwarded: for=192.0.2.7;proto=https") == 200
+        assert await status(b"X-Forwarded-For: 192.0.2.7") == 200
+        assert b"https" not in upstream.received, "the app must not be told what a stranger claims"
 
 
 async def test_password_is_never_asked_for_in_clear_text_across_a_network(authority):

@@ -65,7 +65,7 @@ class Served(Cluster):
         return list(due_domains(self.state, WallMs(at_ms), busy))
 
 
-def test_public_certificates_are_opt_in() -> None:
+def test_public_certificate_is_ordered_only_for_a_service_that_has_asked() -> None:
     assert public_domains(Served("Shop.Example").state) == {"shop.example": ServiceId("default/web")}
     assert not public_domains(Served("shop.example", acme=False).state)
 
