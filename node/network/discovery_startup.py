@@ -13,8 +13,9 @@ from node.network.iptables_sync import Forwarding
 from node.network.tcp_relay import Relay
 from node.runtime.interface import DnsConfig
 from orca.errors import RuntimeUnavailableError
-from orca.model.ids import AllocationId, ProjectName
+from orca.model.ids import AllocationId
 from orca.model.nodes.container_engine import ContainerEngine
+from orca.model.spec.service import ServiceSpec
 from orca.timing.backoff import Backoff
 
 _log = structlog.get_logger("orca.names")
@@ -52,15 +53,15 @@ class ServiceDiscovery:
         """Note that a container needs, or will need, service discovery."""
         self._is_needed.set()
 
-    async def resolving(self, project: ProjectName, networks: tuple[str, ...]) -> DnsConfig | None:
-        """Return the DNS settings of a new container on `networks`; None to use the engine's defaults."""
+    async def resolving(self, spec: ServiceSpec) -> DnsConfig | None:
+        """Return the DNS settings of a new container of `spec`; None to use the engine's defaults."""
         self.need()
         if not self.problem:
             with trio.move_on_after(READY_S):
                 await self._is_settled.wait()
-        if self.problem or not self._is_settled.is_set() or not networks:
+        if self.problem or not self._is_settled.is_set() or not spec.networks:
             return None
-        return self._dns.settings(project, networks)
+        return self._dns.settings(spec)
 
     @property
     def is_serving(self) -> bool:

@@ -1,6 +1,6 @@
 """Map virtual addresses to services, and services to the replicas that take connections. No I/O."""
 
-from collections.abc import Callable, Mapping, Sequence, Set
+from collections.abc import Callable, Iterator, Mapping, Sequence, Set
 from ipaddress import IPv4Address
 from typing import Final
 
@@ -177,9 +177,7 @@ class Directory:
             services=tuple(routes),
             starting=tuple(starting),
             multihomed=tuple(one for one in running.values() if len(one.attachments) > 1),
-            isolated=tuple(
-                one for one in running.values() if (spec_now := self.spec_of(one.allocation)) and is_isolated(spec_now)
-            ),
+            isolated=tuple(self._isolated(containers)),
             reservations=self._book.reservations(state.services),
             bridges=frozenset(bridges),
             subnets=() if node is None else node.subnets,
@@ -210,6 +208,13 @@ class Directory:
     def is_sealed(self, project: ProjectName) -> bool:
         """Return whether `project` is a preview that makes no outgoing connections."""
         return is_withheld(self._state(), project, Allowance.OUTGOING)
+
+    def _isolated(self, containers: Attachments) -> Iterator[Container]:
+        """Yield those on internal networks only. One that is starting counts, since its post_start hooks use names."""
+        for allocation, attachments in containers.items():
+            spec = self.spec_of(allocation)
+            if spec and is_isolated(spec) and self._phase(allocation) in {Phase.STARTING, Phase.RUNNING, Phase.STOPPING}:
+                yield Container(allocation, attachments)
 
     def _sealed_bridges(self, containers: Attachments, bridges: Mapping[str, str]) -> frozenset[str]:
         """`bridges` has those on which a container is about to start, but not those of a service that was removed."""

@@ -75,10 +75,11 @@ class Workload(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class DnsConfig(msgspec.Struct, frozen=True):
-    """An instance's DNS configuration: name servers and search domains."""
+    """An instance's DNS configuration: name servers, search domains, and the most dots in a service's name."""
 
     servers: tuple[str, ...]
     domains: tuple[str, ...]
+    dots_max: int = 0
 
 
 class InstanceState(enum.Enum):

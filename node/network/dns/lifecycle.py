@@ -14,7 +14,7 @@ from node.core.clock.polling import sleep_until_poll
 from node.core.state.observed_state_watch import WatchedObservedTable
 from node.network.dns.fallback_launcher import FallbackLauncher
 from node.network.dns.forwarder import BEHIND_STUB, RESOLV_CONF, domains_in, reachable, read_text, servers_in
-from node.network.dns.names import search_domain
+from node.network.dns.names import most_dots, search_domain
 from node.network.dns.port_redirect import PortRedirect
 from node.network.dns.snapshot import DnsSnapshot
 from node.network.dns.snapshot_builder import SnapshotBuilder
@@ -22,7 +22,7 @@ from node.network.dns.snapshot_file import FILE_NAME, load_snapshot, save_snapsh
 from node.network.dns.sockets import DnsSockets, acquire_sockets
 from node.runtime.interface import DnsConfig
 from orca.errors import RuntimeUnavailableError
-from orca.model.ids import ProjectName
+from orca.model.spec.service import ServiceSpec
 
 if TYPE_CHECKING:
     from node.network.dns.server import DnsServer
@@ -55,14 +55,15 @@ class DnsService:
         self._saved: DnsSnapshot | None = None
         self._failures: dict[str, str] = {}
 
-    def settings(self, project: ProjectName, networks: tuple[str, ...]) -> DnsConfig:
-        """Return the DNS settings of a new container on `networks`."""
+    def settings(self, spec: ServiceSpec) -> DnsConfig:
+        """Return the DNS settings of a new container of `spec`."""
         text = read_text(RESOLV_CONF)
         behind = reachable(servers_in(text)) or reachable(servers_in(read_text(BEHIND_STUB)))
-        own_domains = tuple(search_domain(project, network) for network in networks)
+        own_domains = tuple(search_domain(spec.project, network) for network in spec.networks)
         return DnsConfig(
             servers=(self.address, *behind)[:SERVERS_MAX],
             domains=(*own_domains, *domains_in(text))[:DOMAINS_MAX],
+            dots_max=most_dots(spec, self._builder.current().services),
         )
 
     @contextlib.asynccontextmanager

@@ -8,6 +8,8 @@ from typing import Final
 import msgspec
 
 from node.network.dns.snapshot import Service
+from orca.model.spec.connectivity import network_id, network_of
+from orca.model.spec.service import ServiceSpec
 
 ZONE: Final = "orca.internal"
 """`internal` is reserved for private use, so no public resolver will ever serve it."""
@@ -23,6 +25,19 @@ def search_domain(project: str, network: str) -> str:
 def label_of(network: str) -> str:
     """Convert a network name to a DNS label."""
     return network.lower().replace(".", "-")
+
+
+def most_dots(spec: ServiceSpec, services: Iterable[Service]) -> int:
+    """Return the most dots in any name by which the containers of `spec` can call the other `services`."""
+    joined = {network_id(spec, network) for network in spec.networks}
+    names = list(network_of(spec).links)
+    for service in services:
+        if (service.project, service.name) == (spec.project, spec.name):
+            continue
+        for network in service.networks:
+            if network.identity in joined:
+                names += (*network.aliases, *service.host_names, *service.compose_prefixes)
+    return max((name.count(".") for name in names), default=0)
 
 
 class ServiceQuery(msgspec.Struct, frozen=True):

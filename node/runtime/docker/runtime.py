@@ -515,9 +515,11 @@ class DockerRuntime:
             if (pin := pin_of(workload.spec)).digest:
                 body["Image"] = await self.images.pinned_id(image_of(workload.spec), pin)
             shared_namespaces.join_owners(body, workload, self._records.values())
-            if self._names is not None and self._networks.allow_discovery(names):
+            if owner := shared_namespaces.joined_network(body, self._records.values()):
+                await trio.to_thread.run_sync(self._resolv_conf.share, owner, body["HostConfig"])
+            elif self._names is not None and self._networks.allow_discovery(names):
                 spec = workload.spec
-                body["HostConfig"].update(resolver_body(await self._names.resolving(spec.project, spec.networks), spec))
+                body["HostConfig"].update(resolver_body(await self._names.resolving(spec), spec))
                 silent_server = await self._networks.last_address(names[0]) if is_isolated(spec) and names else ""
                 mount_file = partial(self._resolv_conf.mount, silent_server=silent_server)
                 await trio.to_thread.run_sync(mount_file, workload.allocation, body["HostConfig"])

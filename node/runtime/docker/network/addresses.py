@@ -27,8 +27,8 @@ class ContainerDns(Protocol):
         """Signal that a running container may send queries."""
         ...
 
-    async def resolving(self, project: ProjectName, networks: tuple[str, ...]) -> DnsConfig | None:
-        """Return the DNS configuration for a new container on `networks`, or None for the engine's default."""
+    async def resolving(self, spec: ServiceSpec) -> DnsConfig | None:
+        """Return the DNS configuration for a new container of `spec`, or None for the engine's default."""
         ...
 
 

@@ -1,6 +1,7 @@
 """Docker's names and request fields for the networks of a spec. No I/O."""
 
 import hashlib
+import re
 from typing import Any, Final
 
 import msgspec
@@ -79,18 +80,25 @@ def link_list(spec: ServiceSpec) -> list[str]:
 def resolver_body(resolving: DnsConfig | None, spec: ServiceSpec) -> dict[str, Any]:
     """Return the DNS fields of a host configuration: this node first, then the spec's settings or the host's.
 
-    Short names are tried in the networks' search domains first. Not so on internal networks, where a new container may
-    have no route to this node yet: there Docker resolves local containers and passes on the other names.
+    Every name of a service is tried in the networks' search domains first. Asked for the bare name, Docker would
+    respond with a container's address, which the next deploy invalidates.
     """
     if resolving is None:
         return {}
     options = options_of(spec)
-    if is_isolated(spec):
-        return {"Dns": [resolving.servers[0], *options.dns][:_SERVERS_MAX]}
-    own, hosts = resolving.domains[: len(spec.networks)], resolving.domains[len(spec.networks) :]
-    has_ndots = any(one.startswith("ndots:") for one in options.dns_opt)
+    own_domains, host_domains = resolving.domains[: len(spec.networks)], resolving.domains[len(spec.networks) :]
+    host_servers = () if is_isolated(spec) else resolving.servers[1:]
+
+    ndots = resolving.dots_max + 1
+    other_options = []
+    for option in options.dns_opt:
+        if chosen := re.fullmatch(r"ndots:([0-9]+)", option):
+            ndots = max(ndots, int(chosen[1]))
+        else:
+            other_options.append(option)
+
     return {
-        "Dns": [resolving.servers[0], *(options.dns or resolving.servers[1:])][:_SERVERS_MAX],
-        "DnsSearch": [*own, *(one for one in options.dns_search or hosts if one != ".")],
-        "DnsOptions": [*(() if has_ndots else ("ndots:1",)), *options.dns_opt],
+        "Dns": [resolving.servers[0], *(options.dns or host_servers)][:_SERVERS_MAX],
+        "DnsSearch": [*own_domains, *(domain for domain in options.dns_search or host_domains if domain != ".")],
+        "DnsOptions": [f"ndots:{ndots}", *other_options],
     }

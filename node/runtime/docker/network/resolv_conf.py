@@ -23,6 +23,7 @@ from orca.model.ids import AllocationId
 _log = structlog.get_logger("orca.docker")
 TARGET: Final = "/etc/resolv.conf"
 _EMBEDDED_RESOLVER: Final = "127.0.0.11"
+_MOST_ATTEMPTS: Final = "attempts:5"
 _SELINUX: Final = Path("/sys/fs/selinux/enforce")
 
 
@@ -38,20 +39,17 @@ class ResolvConfFiles:
 
         Only a container on internal networks has a `silent_server`.
         """
-        options = host.get("DnsOptions", ())
-        next_servers = (*host["Dns"][:1], silent_server) if silent_server and host.get("Dns") else ()
-        if not (options or next_servers):
+        options = list(host.get("DnsOptions", ()))
+        if not options or self._directory is None or not self._may_mount(host):
             return
-        binds = (one.split(":")[1] for one in host.get("Binds", ()))
-        targets = {*(one["Target"] for one in host["Mounts"]), *binds, *host.get("Tmpfs", ())}
-        if self._directory is None or not self._is_usable or targets & {TARGET, "/etc"}:
-            return
+        next_servers = (host["Dns"][0], silent_server) if silent_server else ()
         path = self._directory / allocation
         lines = [f"nameserver {server}" for server in (_EMBEDDED_RESOLVER, *next_servers)]
         if domains := host.get("DnsSearch"):
             lines.insert(0, f"search {' '.join(domains)}")
-        if options:
-            lines.append(f"options {' '.join(options)}")
+        # A client that runs out of attempts goes on to the bare name. The service's own options come later, and win.
+        patience = [_MOST_ATTEMPTS] if silent_server else []
+        lines.append(f"options {' '.join((*patience, *options))}")
         try:
             self._directory.mkdir(mode=0o700, exist_ok=True)
             path.write_text("\n".join(lines) + "\n")
@@ -59,9 +57,18 @@ class ResolvConfFiles:
         except OSError as error:
             _log.warning("cannot write a container's resolv.conf; using Docker's", reason=str(error))
             return
-        is_read_only = bool(host.get("ReadonlyRootfs"))
-        host["Mounts"].append({"Type": "bind", "Source": str(path), "Target": TARGET, "ReadOnly": is_read_only})
-        host["DnsOptions"] = [one for one in options if not one.startswith("ndots:")]
+        _add_mount(host, path)
+        host["DnsOptions"] = [option for option in options if not option.startswith("ndots:")]
+
+    def share(self, owner: AllocationId, host: dict[str, Any]) -> None:
+        """Mount the file of `owner`, if it has one, in a container that joins its network. Docker shares its own."""
+        if self._directory is not None and self._may_mount(host) and (self._directory / owner).exists():
+            _add_mount(host, self._directory / owner)
+
+    def _may_mount(self, host: dict[str, Any]) -> bool:
+        binds = (bind.split(":")[1] for bind in host.get("Binds", ()))
+        targets = {*(mount["Target"] for mount in host["Mounts"]), *binds, *host.get("Tmpfs", ())}
+        return self._is_usable and not targets & {TARGET, "/etc"}
 
     def caused(self, allocation: AllocationId, refusal: DockerApiError) -> bool:
         """Return whether the engine failed on the file. If it cannot reach one that exists, none is used again."""
@@ -77,3 +84,8 @@ class ResolvConfFiles:
         if self._directory is not None:
             with contextlib.suppress(OSError):
                 (self._directory / allocation).unlink()
+
+
+def _add_mount(host: dict[str, Any], path: Path) -> None:
+    is_read_only = bool(host.get("ReadonlyRootfs"))
+    host["Mounts"].append({"Type": "bind", "Source": str(path), "Target": TARGET, "ReadOnly": is_read_only})

@@ -11,7 +11,7 @@ from node.runtime.docker.container_state_record import Record
 from node.runtime.docker.ownership import LABEL_JOINS, LABEL_SERVICE, LABEL_SLOT
 from node.runtime.interface import Workload
 from orca.errors import RuntimeFailedError
-from orca.model.ids import service_id
+from orca.model.ids import AllocationId, service_id
 from orca.model.spec.connectivity import joined_namespaces
 
 DISPLACED_EXIT_CODE: Final = 143
@@ -37,6 +37,12 @@ def join_owners(body: dict[str, Any], workload: Workload, records: Collection[Re
 def network_owner(guest: Record) -> str | None:
     """Return the container whose network `guest` uses, if any."""
     return next((container for kind, _, container in _joins(guest) if kind == "network"), None)
+
+
+def joined_network(body: dict[str, Any], records: Collection[Record]) -> AllocationId | None:
+    """Return the allocation whose network the create request `body` joins, if any."""
+    mode = body["HostConfig"]["NetworkMode"]
+    return next((record.allocation for record in records if mode == f"container:{record.container}"), None)
 
 
 def has_lost_owner(guest: Record, records: Collection[Record]) -> bool:
