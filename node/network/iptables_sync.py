@@ -200,7 +200,7 @@ class Forwarding:
                     self._written = None
                     await self._kernel.install(self._relay_port, self._directory.upgraded_at_ms)
                 await self._write(await self._with_stored_mappings(self._table()))
-                if verify and self._tunnels.reachable:
+                if verify and (self._tunnels.reachable or (self._published or Table()).multihomed):
                     await self._kernel.precede_docker()  # an engine that restarts inserts its rules again
             except RuntimeUnavailableError as error:
                 if error.message != self._failure:
@@ -238,7 +238,8 @@ class Forwarding:
         await self._kernel.forward(table if self._can_cross_bridges else replace(table, multihomed=()))
         if table.bridges - before.bridges:
             await self._kernel.remove_stale_filters()
-        if table.subnets and (table.bridges - before.bridges or not before.subnets):
+        precedes_docker = table.subnets or table.multihomed
+        if precedes_docker and (table.bridges - before.bridges or not (before.subnets or before.multihomed)):
             await self._kernel.precede_docker()
         self._published = table
         if (table.subnets, table.mappings) != (before.subnets, before.mappings):

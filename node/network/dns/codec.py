@@ -40,6 +40,11 @@ class Question(NamedTuple):
         """Whether it asks for an IPv4 or IPv6 address."""
         return self.body.qtype in (dnslib.QTYPE.A, dnslib.QTYPE.AAAA)
 
+    @property
+    def is_reverse(self) -> bool:
+        """Whether it asks for the name of an address."""
+        return self.body.qtype == dnslib.QTYPE.PTR and self.name.endswith(".in-addr.arpa")
+
 
 def read_question(packet: bytes, *, is_tcp: bool = False) -> Question | None:
     """Parse a query; None unless it has exactly one valid question."""
@@ -75,6 +80,15 @@ def answer(question: Question, addresses: Sequence[str] | None) -> bytes:
         first = question.header.id % len(addresses)
         for address in [*addresses[first:], *addresses[:first]][:fitting]:
             reply.add_answer(dnslib.RR(question.body.qname, dnslib.QTYPE.A, rdata=dnslib.A(address), ttl=TTL_S))
+    return bytes(reply.pack())
+
+
+def answer_reverse(question: Question, host_names: Sequence[str]) -> bytes:
+    """Build an authoritative response to a reverse lookup. It omits a name that DNS cannot carry."""
+    reply = _reply_to(question, is_final=True)
+    for name in host_names:
+        if len(name) <= NAME_BYTES_MAX and all(0 < len(label) <= LABEL_BYTES_MAX for label in name.split(".")):
+            reply.add_answer(dnslib.RR(question.body.qname, dnslib.QTYPE.PTR, rdata=dnslib.PTR(name), ttl=TTL_S))
     return bytes(reply.pack())
 
 

@@ -14,6 +14,7 @@ from orca.model.spec.service import ServiceSpec
 ZONE: Final = "orca.internal"
 """`internal` is reserved for private use, so no public resolver will ever serve it."""
 _NUMBERED: Final = re.compile(r"(.+[-_])([1-9][0-9]{0,4})")
+_REVERSED: Final = re.compile(r"([0-9]+)\.([0-9]+)\.([0-9]+)\.([0-9]+)\.in-addr\.arpa")
 _TASKS: Final = "tasks."
 
 
@@ -70,7 +71,19 @@ def queries_for(name: str, caller: Service | None) -> list[ServiceQuery]:
     linked = caller.links.get(short)
     if asked is not None and not (linked and asked.project == caller.project):
         return [asked]
-    return [ServiceQuery(linked or short, network.label, caller.project) for network in caller.networks]
+    queries = [ServiceQuery(linked or short, network.label, caller.project) for network in caller.networks]
+
+    # Docker also resolves `NAME.NETWORK`, which is the form that a reverse lookup gives.
+    for network in caller.networks:
+        if network.docker_name and name.endswith(suffix := f".{network.docker_name}"):
+            queries.append(ServiceQuery(name.removesuffix(suffix), network.label, caller.project))
+    return queries
+
+
+def reversed_address(name: str) -> str | None:
+    """Return the IPv4 address of a name such as `4.3.2.10.in-addr.arpa`; None for any other name."""
+    found = _REVERSED.fullmatch(name)
+    return None if found is None else ".".join(reversed(found.groups()))
 
 
 class Kind(enum.IntEnum):

@@ -1,11 +1,21 @@
-"""Resolve names from a snapshot. No I/O."""
+"""Resolve names from a snapshot. No I/O.
+
+A service's name resolves to its service address, which outlives its replicas. But connections come from the replicas'
+own addresses, and a server that admits a client by name compares the two. So while replicas are calling a container,
+their service's name resolves there to the addresses that they call from.
+
+Translating the source of connections to the service address would also make the two equal. It would break every server
+that trusts its subnet or the private ranges, or that tells replicas apart by their addresses.
+"""
 
 import enum
+from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import cached_property
 from typing import NamedTuple
 
-from node.network.dns.names import Kind, Named, NameIndex, is_internal_name, queries_for
-from node.network.dns.snapshot import DnsSnapshot, Replica, Service
+from node.network.dns.names import Kind, Named, NameIndex, is_internal_name, queries_for, reversed_address
+from node.network.dns.recent_calls import Call
+from node.network.dns.snapshot import Container, DnsSnapshot, Replica, Service
 
 
 class Unresolved(enum.Enum):
@@ -17,9 +27,27 @@ class Unresolved(enum.Enum):
     """The caller has its own DNS servers, which follow this node in its list."""
 
 
+class Answer(NamedTuple):
+    """The `records` of a name: its addresses, or the host name for a reverse lookup.
+
+    Before the client gets them, the addresses among `targets` must lead to their values in its `namespace`. An answer
+    that `may_change` lacks a starting replica, which may be the one that the client asks about.
+    """
+
+    records: list[str] | Unresolved
+    namespace: str = ""
+    targets: Mapping[str, str] = {}
+    may_change: bool = False
+
+
+type ReadCalls = Callable[[Collection[str]], Sequence[Call]]
+"""Returns the recent calls to some addresses."""
+
+
 class _Caller(NamedTuple):
     service: Service
     replica: Replica
+    container: Container
 
 
 class Resolver:
@@ -28,17 +56,45 @@ class Resolver:
     def __init__(self, snapshot: DnsSnapshot) -> None:
         self.snapshot = snapshot
 
-    def resolve(self, name: str, client: str, *, is_about_host: bool = True) -> list[str] | Unresolved:
+    def resolve(self, name: str, client: str, read_calls: ReadCalls, *, is_about_host: bool = True) -> Answer:
         """Return the addresses of `name`. Outside Orca's zone, only queries for an address concern services."""
-        service, replica = self._callers.get(client, (None, None))
+        caller = self._callers.get(client)
+        service = None if caller is None else caller.service
         found = next(filter(None, map(self._index.find, queries_for(name, service))), None)
-        if found is not None and (is_about_host or is_internal_name(name)):
-            return _addresses(found, replica) or Unresolved.DENY
-        if is_internal_name(name):
-            return Unresolved.DENY
-        if service is not None and service.has_own_servers:
-            return Unresolved.NEXT_SERVER
-        return Unresolved.DENY if service is not None and service.is_isolated else Unresolved.FORWARD
+        if found is None or not (is_about_host or is_internal_name(name)):
+            return Answer(Unresolved.DENY if is_internal_name(name) else _outside(service))
+
+        addresses = _addresses(found, None if caller is None else caller.replica)
+        if caller is None or not addresses:
+            return Answer(addresses or Unresolved.DENY)
+        container = caller.container
+        if addresses != [found.service.address]:
+            return Answer(addresses, container.namespace, {address: address for address in addresses})
+
+        calls = read_calls(container.addresses)
+        sources = _sources(found.service, caller, calls)
+        may_change = found.service.is_starting and any(call.client not in self._replicas for call in calls)
+        if not sources or found.service is caller.service:
+            # The replicas of one service address each other individually, so nothing is redirected for them.
+            return Answer([*addresses, *sources], may_change=may_change)
+        return Answer(sources, container.namespace, dict.fromkeys(sources, found.service.address), may_change)
+
+    def resolve_address(self, name: str, client: str, read_calls: ReadCalls) -> Answer:
+        """Respond to a reverse lookup of a replica in the client's networks, as Docker does for those on its host."""
+        caller, address = self._callers.get(client), reversed_address(name)
+        if caller is None or address is None:
+            return self.resolve(name, client, read_calls, is_about_host=False)
+
+        joined = {network.identity: network.docker_name for network in caller.service.networks}
+        if address in self._replicas:
+            service, replica = self._replicas[address]
+            shared = next((joined[network.identity] for network in service.networks if network.identity in joined), "")
+            return Answer([f"{replica.name}.{shared}"] if replica.name and shared else _outside(caller.service))
+
+        is_calling = any(call.client == address for call in read_calls(caller.container.addresses))
+        starting = (service for service in self.snapshot.services if service.is_starting)
+        may_be_new = any(network.identity in joined for service in starting for network in service.networks)
+        return Answer(_outside(caller.service), may_change=is_calling and may_be_new)
 
     def resolve_for(self, project: str, service: str, name: str) -> list[str] | None:
         """Return the addresses of `name` for a service without containers; None if it is an outside name."""
@@ -66,15 +122,19 @@ class Resolver:
 
     @cached_property
     def _callers(self) -> dict[str, _Caller]:
-        local = [_Caller(service, one) for service in self.snapshot.services for one in service.replicas]
-        # A container that has just stopped may have left its address to a new one.
-        local.sort(key=lambda caller: not caller.replica.is_stopping)
         return {
-            address: caller
-            for caller in local
-            if caller.replica.container is not None
-            for address in caller.replica.container.addresses
+            address: _Caller(service, replica, replica.container)
+            for address, (service, replica) in self._replicas.items()
+            if replica.container is not None and address in replica.container.addresses
         }
+
+    @cached_property
+    def _replicas(self) -> dict[str, tuple[Service, Replica]]:
+        """The running replicas of all nodes, by each of their addresses."""
+        running = [(service, replica) for service in self.snapshot.services for replica in service.replicas]
+        # A container that has just stopped may have left its address to a new one.
+        running.sort(key=lambda pair: not pair[1].is_stopping)
+        return {address: (service, replica) for service, replica in running for address in _all_addresses(replica)}
 
     @cached_property
     def _has_special_callers(self) -> bool:
@@ -82,6 +142,31 @@ class Resolver:
             one.is_placed_here and (one.links or one.has_own_servers or one.is_isolated or one.source)
             for one in self.snapshot.services
         )
+
+
+def _outside(caller: Service | None) -> Unresolved:
+    """Decide about a name that is not the cluster's."""
+    if caller is not None and caller.has_own_servers:
+        return Unresolved.NEXT_SERVER
+    return Unresolved.DENY if caller is not None and caller.is_isolated else Unresolved.FORWARD
+
+
+def _all_addresses(replica: Replica) -> list[str]:
+    own = () if replica.container is None else replica.container.addresses
+    return [address for address in (replica.address, *own) if address]
+
+
+def _sources(service: Service, called: _Caller, calls: Sequence[Call]) -> list[str]:
+    """Return the addresses at which `called` sees those replicas of `service` that are calling it."""
+    networks = {address: network for network, address in called.container.by_network.items()}
+    sources = set()
+    for call in calls:
+        for replica in service.replicas:
+            if replica is not called.replica and call.client in _all_addresses(replica):
+                # The host gives a local client its address in the network in which it reaches the server.
+                by_network = {} if replica.container is None else replica.container.by_network
+                sources.add(by_network.get(networks.get(call.server, ""), call.client))
+    return sorted(sources)
 
 
 def _addresses(found: Named, caller: Replica | None) -> list[str]:

@@ -2,13 +2,16 @@
 
 import contextlib
 from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 import trio
 
 from node.network.dns import codec
+from node.network.dns.answer_redirects import AnswerRedirects
 from node.network.dns.forwarder import Upstream, receive_message, send_message
-from node.network.dns.resolver import Resolver, Unresolved
+from node.network.dns.recent_calls import read_calls
+from node.network.dns.resolver import Answer, Resolver, Unresolved
 from node.network.dns.snapshot import DnsSnapshot
 from node.network.dns.sockets import DnsSockets
 
@@ -22,7 +25,7 @@ FINISH_S: Final = 4.0
 
 
 class DnsServer:
-    """Responds from the current `snapshot`. A query waits up to `caller_wait_s` for its sender to appear there."""
+    """Responds from the current `snapshot`. A query waits up to `caller_wait_s` for a new replica to appear there."""
 
     def __init__(self, sockets: DnsSockets, snapshot: Callable[[], DnsSnapshot], caller_wait_s: float = 0.0) -> None:
         self._sockets = sockets
@@ -30,6 +33,8 @@ class DnsServer:
         self._caller_wait_s = caller_wait_s
         self._upstream = Upstream(sockets.udp.getsockname()[0])
         self._cached = Resolver(DnsSnapshot())
+        self._read_calls = partial(read_calls, sockets.udp.getsockname()[0])
+        self._redirects = AnswerRedirects()
         self._receiving = (trio.CancelScope(), trio.CancelScope())
         self._is_finished = trio.Event()
 
@@ -55,7 +60,7 @@ class DnsServer:
                     question = codec.read_question(packet)
                     if question is None:
                         continue
-                    response = None if self._needs_caller(question, peer[0]) else self._answer(question, peer[0])
+                    response = self._response_at_once(question, peer[0])
                     if response is None and len(nursery.child_tasks) < WAITING_MAX:
                         nursery.start_soon(self._respond_later, question, packet, peer)
                     else:
@@ -89,33 +94,51 @@ class DnsServer:
                 idle.deadline = trio.current_time() + CONNECTION_IDLE_S
                 await send_message(connection, await self._response(question, packet, client))
 
+    def _response_at_once(self, question: codec.Question, client: str) -> bytes | None:
+        """Build the response, unless it has to wait for something."""
+        answer = self._answer(question, client)
+        if answer.may_change or not self._redirects.are_in_force(answer.namespace, answer.targets):
+            return None
+        return _encode(question, answer)
+
     async def _response(self, question: codec.Question, packet: bytes, client: str) -> bytes:
-        """Build a response that may have to wait, for the identity of the sender or for the host's resolvers."""
+        """Build a response that may have to wait: for a new replica, a redirect or the host's resolvers."""
+        answer = self._answer(question, client)
         with trio.move_on_after(self._caller_wait_s):
-            while self._needs_caller(question, client):  # noqa: ASYNC110 - `snapshot` has no event
+            while answer.may_change:
                 await trio.sleep(POLL_S)
+                answer = self._answer(question, client)
+
+        await self._redirects.write(answer.namespace, answer.targets)
         return (
-            self._answer(question, client)
+            _encode(question, answer)
             or await self._upstream.forward(packet, is_tcp=question.is_tcp)
             or codec.pass_by(question)
         )
 
-    def _answer(self, question: codec.Question, client: str) -> bytes | None:
-        """Build the response; None if the host's resolvers have to."""
-        match self._resolver().resolve(question.name, client, is_about_host=question.is_about_host):
-            case Unresolved.FORWARD:
-                return None
-            case Unresolved.NEXT_SERVER:
-                return codec.pass_by(question)
-            case Unresolved.DENY:
-                return codec.answer(question, None)
-            case addresses:
-                return codec.answer(question, addresses)
-
-    def _needs_caller(self, question: codec.Question, client: str) -> bool:
-        return self._resolver().needs_caller(question.name, client)
+    def _answer(self, question: codec.Question, client: str) -> Answer:
+        resolver = self._resolver()
+        if question.is_reverse:
+            answer = resolver.resolve_address(question.name, client, self._read_calls)
+        else:
+            answer = resolver.resolve(question.name, client, self._read_calls, is_about_host=question.is_about_host)
+        return answer._replace(may_change=True) if resolver.needs_caller(question.name, client) else answer
 
     def _resolver(self) -> Resolver:
         if (snapshot := self._snapshot()) is not self._cached.snapshot:
             self._cached = Resolver(snapshot)
+            self._redirects.keep_only({container.namespace for container in snapshot.containers})
         return self._cached
+
+
+def _encode(question: codec.Question, answer: Answer) -> bytes | None:
+    """Build the response; None if the host's resolvers have to."""
+    match answer.records:
+        case Unresolved.FORWARD:
+            return None
+        case Unresolved.NEXT_SERVER:
+            return codec.pass_by(question)
+        case Unresolved.DENY:
+            return codec.answer(question, None)
+        case records:
+            return codec.answer_reverse(question, records) if question.is_reverse else codec.answer(question, records)

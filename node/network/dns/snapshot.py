@@ -17,21 +17,29 @@ class Container(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class Replica(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A running replica. `number` counts from 1. `address` is its cluster address, if it has one."""
+    """A running replica. `number` counts from 1. `address` is its cluster address, if it has one.
+
+    `name` is that of its container, for reverse lookups.
+    """
 
     allocation: str
     number: int
     address: str = ""
+    name: str = ""
     is_stopping: bool = False
     container: Container | None = None
 
 
 class Network(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A service's network: its DNS label in the project, its cluster-wide identity, and the service's aliases there."""
+    """A service's network: its DNS label in the project, its cluster-wide identity, and the service's aliases there.
+
+    Docker puts `docker_name` after the name of a container, in a reverse lookup.
+    """
 
     label: str
     identity: str
     aliases: tuple[str, ...] = ()
+    docker_name: str = ""
 
 
 class Service(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -39,6 +47,7 @@ class Service(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     `compose_prefixes` precede the number in Compose's container names. `size` is None for a global service.
     In a preview, the names of its `source` project lead to the preview's own services.
+    While it `is_starting`, a replica on some node may already send from an address that is not listed.
     """
 
     project: str
@@ -51,6 +60,7 @@ class Service(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     replicas: tuple[Replica, ...] = ()
     is_placed_here: bool = False
     is_starting_here: bool = False
+    is_starting: bool = False
     links: dict[str, str] = {}
     has_own_servers: bool = False
     is_isolated: bool = False

@@ -16,9 +16,11 @@ from orca.model.ids import AllocationId, NodeId, ServiceId
 from orca.model.replicas.allocation import Allocation, DesiredStatus, Phase
 from orca.model.spec.connectivity import (
     aliases_in,
+    definition_of,
     host_names,
     is_isolated,
     network_id,
+    network_name,
     network_of,
     options_of,
     replica_names,
@@ -112,6 +114,7 @@ class SnapshotBuilder:
                     label=label_of(one),
                     identity=network_id(spec, one),
                     aliases=tuple(map(str.lower, aliases_in(spec, one))),
+                    docker_name=network_name(spec.project, one, definition_of(spec, one)).lower(),
                 )
                 for one in spec.networks
             ),
@@ -121,6 +124,7 @@ class SnapshotBuilder:
             replicas=replicas,
             is_placed_here=any(one.node == self._own for one in placed),
             is_starting_here=any(one.service == record.id for one in self._starting),
+            is_starting=any(self._phase(allocation) is Phase.STARTING for allocation in placed),
             links={alias.lower(): target.lower() for alias, target in network_of(spec).links.items()},
             has_own_servers=bool(options_of(spec).dns),
             is_isolated=is_isolated(spec),
@@ -149,6 +153,7 @@ class SnapshotBuilder:
                     allocation=one.id,
                     number=one.slot + 1,
                     address=status.address or (before.address if before and container is None else ""),
+                    name=replica_names(record.spec, one.slot)[0].lower(),
                     is_stopping=is_stopping,
                     container=container,
                 )

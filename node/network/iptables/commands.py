@@ -77,16 +77,17 @@ class Kernel:
         self._written = {}
         self.ports.forget()
         nat = (chains.local, chains.source, chains.direct)
-        for table, names in (("nat", nat), ("filter", (chains.forward, chains.sealed, "DOCKER-USER"))):
+        for table, names in (("nat", nat), ("filter", (chains.forward, chains.sealed, chains.calls, "DOCKER-USER"))):
             for chain in names:
                 await succeeds(_iptables(table, "-N", chain))
         await run_command(_RESTORE, restore_input(self._relay_rules))
+        await succeeds(_RESTORE, chains.call_rules())  # everything else works on a kernel without xt_hashlimit
         for table, hook, chain in self._hooks:
             if not await succeeds(_iptables(table, "-C", hook, "-j", chain)):
                 await run_command(_iptables(table, "-A" if hook == "FORWARD" else "-I", hook, "-j", chain))
 
     async def precede_docker(self) -> None:
-        """Keep Docker's rules from masquerading or dropping tunnel traffic. Raises RuntimeUnavailableError."""
+        """Keep Docker from masquerading clients and dropping tunnel traffic. Raises RuntimeUnavailableError."""
         chains = self._chains
         # Any write makes the node write its nftables tables again, since it could have been a reload.
         first_rule = await self._listings.read(_iptables("nat", "-S", "POSTROUTING", "1"))
@@ -146,7 +147,7 @@ class Kernel:
             for arguments in (["-D", hook, "-j", chain], ["-F", chain], ["-X", chain]):
                 await succeeds(_iptables(table, *arguments))
         chains = self._chains
-        inner = [("nat", chains.local), ("filter", chains.sealed)]
+        inner = [("nat", chains.local), ("filter", chains.sealed), ("filter", chains.calls)]
         inner += [(table, chains.checksum) for table in ("nat", "filter")]
         for table, chain in inner:
             await succeeds(_iptables(table, "-F", chain))

@@ -15,6 +15,7 @@ from typing import Final
 
 from node.core.network.packet_mark import FOR_REPLICA
 from node.network.address_leases import DYNAMIC_ADDRESSES
+from node.network.dns.recent_calls import recording_match
 from node.network.forwarding_table import Container, Inherited, ServiceRoute, Table
 from node.network.iptables.verification import RulesByChain
 from node.network.service_addresses import Reservation
@@ -49,6 +50,7 @@ class Chains:
         self.input = f"ORCA-IN-{suffix}"
         self.sealed = f"ORCA-SEAL-{suffix}"
         self.forward = f"ORCA-FWD-{suffix}"
+        self.calls = f"ORCA-CALL-{suffix}"
         self.ports = f"ORCA-PORT-{suffix}"
         self.checksum = f"ORCA-SUM-{suffix}"
 
@@ -64,6 +66,12 @@ class Chains:
         accepted.append(f"-i {self._tunnel} -s {_UNTRANSLATED} -j DROP")
         accepted.append(f"-i {self._tunnel} -p tcp --dport {GATE_PORT} -j ACCEPT")
         return {"nat": {self.entry: entry}, "filter": {self.input: accepted}}
+
+    def call_rules(self) -> str:
+        """Record which containers call which, for DNS. The nodes' own addresses in the tunnel end in 1."""
+        calling = f"-o {BRIDGES} -m conntrack --ctdir ORIGINAL {recording_match(self._node)}"
+        rules = [f"-i {BRIDGES} {calling}", f"-i {self._tunnel} ! -s 0.0.0.1/0.0.0.255 {calling}"]
+        return restore_input({"filter": {self.calls: rules}})
 
     def raw_rules(self) -> str:
         """Exempt the tunnel from the rules with which Docker 28 drops packets that are routed to a container."""
@@ -85,13 +93,15 @@ class Chains:
         local += [f"-d {address} -j ACCEPT" for address in table.starting]  # untranslated, and dropped below
         local += [_comment(f"reserved {one.address} {one.service} {one.created_at_ms}") for one in table.reservations]
         # A response must pass through the host's NAT again. It would not from a replica to itself, nor over an
-        # unfiltered bridge. Docker itself masquerades from one bridge to another.
+        # unfiltered bridge.
         addresses = sorted({attachment.address for attachment in table.local_backends})
         masqueraded = [*(f"-s {one} -d {one}" for one in addresses), *(f"-o {one}" for one in sorted(unfiltered))]
         source = [f"{match} {translated} -j MASQUERADE" for match in masqueraded]
+        source += (rule for client in table.multihomed for rule in _crossing_sources(client, translated))
         source += self._tunnel_sources(table)
         sent = (f"{translated} --ctdir ORIGINAL", f"-i {self._tunnel} -m conntrack --ctdir ORIGINAL")
-        forward = [f"-d {one} {match} -j MARK --set-xmark {BOUND}" for one in sorted(bound) for match in sent]
+        forward = [f"-j {self.calls}"]
+        forward += [f"-d {one} {match} -j MARK --set-xmark {BOUND}" for one in sorted(bound) for match in sent]
         forward += self._tunnel_filter(table, translated)
         crossings = sorted({pair for client in table.multihomed for pair in permutations(client.addresses, 2)})
         forward += [f"-i {first} -o {second} {translated} -j ACCEPT" for first, second in crossings]
@@ -171,6 +181,12 @@ class Chains:
             ),
             upgraded_at_ms=WallMs(int(upgraded[1]) if upgraded else 0),
         )
+
+
+def _crossing_sources(client: Container, translated: str) -> Iterator[str]:
+    """Give a client that calls by another network its address in the server's. Docker would give it the bridge's."""
+    for sent_from, shared in permutations(client.attachments, 2):
+        yield f"-s {sent_from.address} -o {shared.bridge} {translated} -j SNAT --to-source {shared.address}"
 
 
 def _dynamic_addresses(subnet: IPv4Network) -> str:

@@ -1,10 +1,12 @@
 """What a spec's options imply: its names, its networks and the namespaces that it shares."""
 
+import hashlib
 from typing import Any, Final
 
+import msgspec
 from msgspec.structs import replace
 
-from orca.model.ids import ServiceName
+from orca.model.ids import ProjectName, ServiceName
 from orca.model.spec.container_options import NO_OPTIONS, ContainerOptions
 from orca.model.spec.network_options import (
     NO_NETWORK_OPTIONS,
@@ -14,7 +16,7 @@ from orca.model.spec.network_options import (
     NetworkDefinition,
     NetworkOptions,
 )
-from orca.model.spec.service import ContainerImage, DependencySpec, ServiceSpec
+from orca.model.spec.service import ContainerImage, DependencySpec, ServiceSpec, canonical
 
 SERVICE_PREFIX: Final = "service:"
 
@@ -61,6 +63,14 @@ def attachment_of(spec: ServiceSpec, network: str) -> NetworkAttachment:
 def network_id(spec: ServiceSpec, network: str) -> str:
     """Return a network's cluster-wide identity: the name that it has, or would have, under Compose."""
     return definition_of(spec, network).name or f"{spec.project}_{network}"
+
+
+def network_name(project: ProjectName, network: str, definition: NetworkDefinition = PLAIN_NETWORK) -> str:
+    """Return the Docker name of a network. Docker cannot change a network, so other settings give another name."""
+    if definition == PLAIN_NETWORK:
+        return f"orca-{project}-{network}"
+    digest = hashlib.sha256(msgspec.json.encode(canonical(definition), order="sorted")).hexdigest()
+    return definition.name or f"orca-{project}-{network}-{digest[:8]}"
 
 
 def is_isolated(spec: ServiceSpec) -> bool:

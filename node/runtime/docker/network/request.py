@@ -1,36 +1,25 @@
 """Docker's names and request fields for the networks of a spec. No I/O."""
 
-import hashlib
 import re
 from typing import Any, Final
 
-import msgspec
-
 from node.runtime.interface import DnsConfig
-from orca.model.ids import ProjectName
 from orca.model.spec.connectivity import (
     aliases_in,
     attachment_of,
     definition_of,
     host_names,
     is_isolated,
+    network_name,
     network_of,
     options_of,
     replica_names,
 )
 from orca.model.spec.job_derivation import is_run
-from orca.model.spec.network_options import PLAIN_NETWORK, NetworkDefinition
-from orca.model.spec.service import ServiceSpec, canonical
+from orca.model.spec.network_options import NetworkDefinition
+from orca.model.spec.service import ServiceSpec
 
 _SERVERS_MAX: Final = 3
-
-
-def network_name(project: ProjectName, network: str, definition: NetworkDefinition = PLAIN_NETWORK) -> str:
-    """Return the Docker name of a network. Docker cannot change a network, so other settings give another name."""
-    if definition == PLAIN_NETWORK:
-        return f"orca-{project}-{network}"
-    digest = hashlib.sha256(msgspec.json.encode(canonical(definition), order="sorted")).hexdigest()
-    return definition.name or f"orca-{project}-{network}-{digest[:8]}"
 
 
 def docker_networks(spec: ServiceSpec) -> dict[str, str]:

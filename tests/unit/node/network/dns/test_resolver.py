@@ -55,9 +55,11 @@ class Names(Seen):
     def replicas(self, service="default/web"):
         return sorted(self.world.copies(service), key=lambda one: (one.slot, one.revision))
 
+    def resolver(self):
+        return Resolver(msgspec.json.decode(msgspec.json.encode(self.builder.current()), type=DnsSnapshot))
+
     def resolve(self, name, client=STRANGER):
-        saved = msgspec.json.encode(self.builder.current())
-        return Resolver(msgspec.json.decode(saved, type=DnsSnapshot)).resolve(name, client)
+        return self.resolver().resolve(name, client, lambda _: []).records
 
     def search(self, name, project="default", network="default", client=STRANGER):
         found = self.resolve(f"{name}.{search_domain(project, network)}", client)

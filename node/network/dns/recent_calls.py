@@ -1,0 +1,48 @@
+"""Ask the kernel which containers are calling a container of this host.
+
+A rule with iptables' match `hashlimit` keeps an entry for each pair of addresses, and limits nothing. Reading those few
+entries takes microseconds, while listing the tracked connections would delay every lookup by milliseconds.
+"""
+
+from collections.abc import Collection
+from ipaddress import IPv4Address
+from pathlib import Path
+from typing import Final, NamedTuple
+
+KEPT_MS: Final = 10_000
+"""A server checks its client soon after the client has sent something."""
+_TABLES: Final = Path("/proc/net/ipt_hashlimit")
+
+
+class Call(NamedTuple):
+    """Packets on a connection that `client` has opened. `client` is its address before this host translates it."""
+
+    client: str
+    server: str
+
+
+def recording_match(node: IPv4Address | str) -> str:
+    """Return the match that records packets for the node with the address `node`."""
+    return (
+        f"-m hashlimit --hashlimit-name {_table_name(node)} --hashlimit-mode srcip,dstip --hashlimit-upto 1/second "
+        f"--hashlimit-htable-expire {KEPT_MS} --hashlimit-htable-size 256 --hashlimit-htable-max 16384"
+    )
+
+
+def read_calls(node: str, servers: Collection[str]) -> list[Call]:
+    """Return the recent calls to the addresses `servers`; none if the kernel does not record them."""
+    try:
+        listing = (_TABLES / _table_name(node)).read_text()
+    except OSError:
+        return []
+
+    calls = []
+    for server in servers:
+        # An entry reads `SECONDS CLIENT:0->SERVER:0 CREDIT...`.
+        *before_matches, _ = listing.split(f":0->{server}:0 ")
+        calls += (Call(text.rpartition(" ")[2], server) for text in before_matches)
+    return calls
+
+
+def _table_name(node: IPv4Address | str) -> str:
+    return f"orca-{int(IPv4Address(node)):08x}"
