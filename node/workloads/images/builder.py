@@ -1,7 +1,7 @@
 """Build images on this node and record the source of each."""
 
 from collections.abc import AsyncGenerator, AsyncIterator, Collection
-from contextlib import aclosing, asynccontextmanager, nullcontext
+from contextlib import AsyncExitStack, aclosing, asynccontextmanager, nullcontext
 from dataclasses import dataclass
 from tempfile import TemporaryFile
 from typing import TYPE_CHECKING, BinaryIO, Final
@@ -106,13 +106,43 @@ class ImageBuilder:
                     request = msgspec.structs.replace(request, options=options)
             self._check_own_bases(request, source)
             await self._docker.wait_for_engine()
-            before = await self._docker.inventory.ids()
             async with (
-                self._docker.inventory.building() as result,
-                self._docker.build(files, _with_tag(request, result)) as lines,
-                aclosing(self._follow(notes, lines, request, source, context, before, result)) as followed,
+                AsyncExitStack() as running,
+                aclosing(self._run(running, notes, files, request, source, context)) as lines,
             ):
-                yield followed
+                yield lines
+
+    async def _run(
+        self,
+        running: AsyncExitStack,
+        notes: list[str],
+        files: BinaryIO | ContextTree,
+        request: ImageBuild,
+        source: BuildSource,
+        context: str,
+    ) -> AsyncGenerator[str]:
+        """Yield `notes` and the output of the build, which lasts as long as `running`. Then record it."""
+        for note in notes:
+            yield note
+
+        foreign_bases = [name for name in source.bases if not self._is_built_for(request, name)]
+        if request.options.pull and len(foreign_bases) < len(source.bases):
+            # The builder's own `pull` applies to every base, and would ask a registry for those of this deploy too.
+            for reference in map(parse_reference, foreign_bases):
+                yield f"pulling {reference.name}"
+                login = request.logins.get(reference.registry)
+                await self._docker.images.pull(reference.name, [] if login is None else [login], lambda _: None)
+            request = msgspec.structs.replace(request, options=msgspec.structs.replace(request.options, pull=False))
+
+        before = await self._docker.inventory.ids()
+        result = await running.enter_async_context(self._docker.inventory.building())
+        lines = await running.enter_async_context(self._docker.build(files, _with_tag(request, result)))
+        inputs = BuildInputs()
+        async for line in lines:
+            inputs.read(line)
+            if result not in line:
+                yield line
+        await self._record(request, source, context, inputs, before, result)
 
     @asynccontextmanager
     async def _received(
@@ -141,6 +171,13 @@ class ImageBuilder:
                 raise ConflictError(
                     f"this deploy was superseded by one that started later and rebuilt {name}; nothing was changed"
                 )
+
+    def _is_built_for(self, request: ImageBuild, image: str) -> bool:
+        """Return whether the deploy of `request` has built `image`."""
+        if request.ticket:
+            return self.built_for(request.ticket, request.project, image) is not None
+        build = self.latest(image)
+        return build is not None and build.project == request.project and not build.is_deployed
 
     async def _with_stored_logins(self, request: ImageBuild, source: BuildSource) -> ImageBuild:
         """Add the project's or else the cluster's logins. A remote Dockerfile may name any registry."""
@@ -186,25 +223,6 @@ class ImageBuilder:
                     f"project {request.project} has no access to base image {name}",
                     hint=f"use an image from a registry: `orca registry login REGISTRY --project {request.project}`",
                 )
-
-    async def _follow(
-        self,
-        notes: list[str],
-        lines: AsyncIterator[str],
-        request: ImageBuild,
-        source: BuildSource,
-        context: str,
-        before: Collection[str],
-        result: str,
-    ) -> AsyncGenerator[str]:
-        for note in notes:
-            yield note
-        inputs = BuildInputs()
-        async for line in lines:
-            inputs.read(line)
-            if result not in line:
-                yield line
-        await self._record(request, source, context, inputs, before, result)
 
     async def _record(
         self,

@@ -211,6 +211,23 @@ def test_private_base_image_needs_the_login_and_a_newer_one_is_deployed(node, pr
             node.cli("rm", "--yes", f"{project.name}/app")
 
 
+@needs_registry
+def test_pull_refreshes_the_bases_from_a_registry_but_not_that_of_another_service(node, project):
+    base = f"{project.name}-base"
+    with running_registries() as registries:
+        try:
+            project.write({"Dockerfile": f"{FROM}ENV A=1\n"})
+            dockerfile = f"FROM {base}\\nCOPY --from={registries.open}/noise:1 /noise /noise"
+            sibling = f"  base: {{image: {base}, build: ., deploy: {{replicas: 0}}}}\n"
+            project.compose(f'{{pull: true, dockerfile_inline: "{dockerfile}"}}', top=sibling)
+            for size in (1, 2):
+                registries.push("noise:1", f"version-{size}", filler_bytes=size)
+                project.deploy(node).good()
+                assert project.shell(node, "wc -c < /noise/noise") == [str(size)]
+        finally:
+            node.cli("rm", "--yes", f"{project.name}/app")
+
+
 @pytest.mark.medium
 def test_limited_token_builds_for_its_project_and_reaches_nothing_else(node, project, tmp_path):
     other = Project(tmp_path)
