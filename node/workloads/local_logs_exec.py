@@ -15,7 +15,7 @@ from node.runtime.docker.runtime import DockerRuntime
 from node.runtime.interface import ExecRequest, ExecSession, InstanceStats, LogLine, Runtime
 from node.workloads.attached_runs import AttachedRuns
 from node.workloads.log_merge import merge_logs, send_line
-from node.workloads.masked_logs import OpenFinder, read_masked
+from node.workloads.masked_logs import OpenFinder, read_lines
 from node.workloads.replica_selector import PlacedReplica, ReplicaSelector
 from orca.errors import NotAvailableError, NotFoundError, OrcaError
 from orca.model.ids import AllocationId, NodeId
@@ -188,13 +188,8 @@ class LocalAllocations:
         async def deliver(line: LogLine) -> None:
             await send_line(send, _record(replica, line))
 
-        if is_redacted:
-            find_masks = await self._open_finder(spec.project, replica.id)
-            await read_masked(runtime, replica.id, find_masks, deliver, follow=follow, tail=tail, since_ms=since_ms)
-            return
-        async with runtime.logs(replica.id, follow=follow, tail=tail, since_ms=since_ms) as lines:
-            async for line in lines:
-                await deliver(line)
+        find_masks = await self._open_finder(spec.project, replica.id) if is_redacted else None
+        await read_lines(runtime, replica.id, find_masks, deliver, follow=follow, tail=tail, since_ms=since_ms)
 
     def exec(self, allocation: AllocationId, request: ExecRequest) -> AbstractAsyncContextManager[ExecSession]:
         """Run a command in an allocation, or attach to its own. Raises NotFoundError, InvalidRequestError (Wasm)."""

@@ -7,6 +7,7 @@ whatever merely begins like a secret would be simpler, but would let a reader gu
 from bisect import bisect_right
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Hashable, Iterable, Iterator, Mapping, Sequence
+from itertools import pairwise
 from typing import Final, NamedTuple
 
 from node.core.secrets.redaction import REDACTED
@@ -52,6 +53,12 @@ class JoinedLines:
         self._cuts = cuts
         self._earlier = earlier
         self._starts = [0] * len(texts)
+        self._continuing = {
+            index
+            for indexes in self._by_stream.values()
+            for before, index in pairwise(indexes)
+            if cuts[before] and len(texts[before]) >= LONG_PIECE_CHARACTERS
+        }
         self.unfinished = dict(earlier)
         """The end of the last line of each stream, if that was cut."""
         self.text = ""
@@ -120,7 +127,9 @@ class JoinedLines:
             start = max(mask.start - self._starts[index], 0)
             end = min(mask.end - self._starts[index], len(text))
             if start < end:
-                parts += [text[position:start], mask.label]
+                # A mask that lies across a cut has its label only once, since the pieces become one line.
+                is_continued = index in self._continuing and mask.start < self._starts[index]
+                parts += [text[position:start], "" if is_continued else mask.label]
                 position = end
         return "".join(parts) + text[position:]
 

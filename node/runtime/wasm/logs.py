@@ -36,8 +36,13 @@ class _Entry(msgspec.Struct):
 
     @property
     def is_cut(self) -> bool:
-        """Whether it has the length at which `_cut` ends a piece."""
-        return len(self.text) >= LINE_BYTES_MAX // 4 and len(self.text.encode()) > LINE_BYTES_MAX - 4
+        """Whether the next entry of its stream continues it."""
+        return _is_full_piece(self.text)
+
+
+def _is_full_piece(text: str) -> bool:
+    """Return whether `text` has the length at which `_cut` ends a piece."""
+    return len(text) >= LINE_BYTES_MAX // 4 and len(text.encode()) > LINE_BYTES_MAX - 4
 
 
 _encoder: Final = msgspec.json.Encoder()
@@ -53,6 +58,8 @@ def split_lines(pending: bytes, piece: bytes) -> tuple[list[bytes], bytes]:
     lines: list[bytes] = []
     for line in whole:
         lines.extend(_cut(line.removesuffix(b"\r")))
+        if len(lines[-1]) >= LINE_BYTES_MAX // 4 and _is_full_piece(lines[-1].decode("utf-8", "replace")):
+            lines.append(b"")  # or the next line would be taken for its rest
     if len(rest) > LINE_BYTES_MAX:
         *full, rest = _cut(rest)
         lines.extend(full)

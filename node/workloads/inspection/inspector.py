@@ -36,7 +36,7 @@ from node.workloads.inspection.pages import fetch_page
 from node.workloads.inspection.rehearsed_files import RehearsedFiles
 from node.workloads.inspection.servers import describe_server
 from node.workloads.inspection.sqlite_files import describe_sqlite_files
-from node.workloads.masked_logs import read_masked
+from node.workloads.masked_logs import read_lines
 from node.workloads.runtime_factory import Runtimes
 from orca.errors import ConflictError, ForbiddenError, NotAvailableError, NotFoundError, OrcaError
 from orca.model.access.roles_and_ca_states import NodeRole
@@ -155,7 +155,7 @@ class Inspector:
             texts.append(line.text[:_LINE_MAX])
 
         find_masks = await self._open_finder(request.project, request.allocation)
-        await read_masked(runtime, request.allocation, find_masks, keep, tail=request.lines)
+        await read_lines(runtime, request.allocation, find_masks, keep, tail=request.lines)
         return tuple(texts)
 
     async def _fetch_images(self, update: UpdateRecord) -> None:

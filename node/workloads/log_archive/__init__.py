@@ -9,6 +9,8 @@ files (`directory_watch`), or for a line on a stream that follows it through the
 again: what is copied depends on the cursor alone, so a needless signal cannot repeat a line. A log that cannot be
 watched is polled like one that has output.
 
+The runtime keeps a long line in pieces. A batch ends where a line does, and is stored with its pieces joined.
+
 `store` appends the lines to the replica's segment file as `blocks`. Each block ends with a cursor into the runtime's
 log, under the same checksum as its lines. After a crash, copying resumes at the last intact block, so no line is lost
 or repeated, although appends are not synced. Whatever cannot be copied is stored as a gap, which searches report.

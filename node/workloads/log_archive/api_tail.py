@@ -7,6 +7,7 @@ import trio
 from node.runtime.interface import LogStream, Runtime
 from node.runtime.log_files import Lines
 from node.workloads.log_archive.blocks import TEXT_BYTES, Batch, Cursor, Gap, Loss
+from node.workloads.long_lines import line_ends
 from orca.errors import OrcaError
 from orca.model.ids import AllocationId
 from orca.model.units import WallMs
@@ -45,9 +46,10 @@ class ApiTail:
         if start < len(lines) and (is_cut or (start == 0 and cursor.at_ms and not cursor.is_closed)):
             gaps = (Gap(Loss.FLOOD if is_cut else Loss.ROTATED, cursor.at_ms, times[start]),)
         batches, size = [], 0
+        is_line_end = line_ends(lines)
         for end in range(start + 1, len(lines) + 1):
             size += len(lines.texts[end - 1]) + 64
-            if size >= TEXT_BYTES or end == len(lines):
+            if (size >= TEXT_BYTES and is_line_end[end - 1]) or end == len(lines):
                 batches.append(Batch(Cursor(times[end - 1], times[:end].count(times[end - 1])), lines[start:end], gaps))
                 start, size, gaps = end, 0, ()
         return batches

@@ -5,16 +5,22 @@ import os
 import zlib
 from collections.abc import Iterator
 from dataclasses import dataclass
+from itertools import chain
 from typing import Final
 
 from node.runtime.log_files import Lines, LogFiles
 from node.workloads.log_archive.blocks import Batch, Cursor, Gap, Loss
+from node.workloads.long_lines import LongLines, line_ends
 from orca.errors import UNREADABLE
 
 READ_BYTES: Final = 256 * 1024
 """More than the longest entry: 16 KiB of control characters, at six bytes each."""
 FLOOD_TAIL_BYTES: Final = 16 * 1024
 """The end of the log is kept even in a flood, because it says why a replica crashed."""
+LINE_END_MS: Final = 30_000
+"""How long the rest of a long line is waited for. The lines of the other stream wait behind it."""
+_EXTENDED_BYTES_MAX: Final = 8 * 2**20
+"""More than the entries of the longest line. The lines of stdout and stderr could overlap for ever."""
 _OPEN_ATTEMPTS: Final = 5
 
 
@@ -47,8 +53,11 @@ class FileTail:
             return newest.st_size - cursor.offset
         return READ_BYTES if newest.st_size else 0
 
-    def read(self, cursor: Cursor, now_ms: int, *, is_flood: bool = False) -> Batch:
-        """Return the next lines after `cursor`. In a flood, count the lines up to the last few instead."""
+    def read(self, cursor: Cursor, now_ms: int, *, is_flood: bool = False, is_last: bool = False) -> Batch:
+        """Return the next lines after `cursor`. In a flood, count the lines up to the last few instead.
+
+        A long line whose end is not written yet is left for a later call, unless this one `is_last`.
+        """
         with contextlib.ExitStack() as stack:
             files, is_first_detached = self._open(stack)
             place = _find(files, cursor)
@@ -57,13 +66,20 @@ class FileTail:
                 place, is_continuous = self._seek(files, cursor)
             chunks = _chunks(files, *place)
             chunk, dropped = _skip(chunks) if is_flood else (next(chunks, None), 0)
-            has_more = next(chunks, None) is not None
+            lines, unreadable = self._parse(b"" if chunk is None else chunk.entries)
+            if chunk is not None and not is_flood and _ends_inside_line(lines):
+                chunk, has_more = self._to_line_end(chunk, chunks)
+                lines, unreadable = self._parse(chunk.entries)
+                is_awaited = not (has_more or is_last) and _ends_inside_line(lines)
+                if is_awaited and abs(now_ms - lines.times_ms[0]) < LINE_END_MS:
+                    return Batch(cursor)
+            else:
+                has_more = next(chunks, None) is not None
             if files and not (has_more and chunk and chunk.file is files[0] and is_first_detached):
                 self.close()
                 self._held = os.dup(files[-1].fd)
         if chunk is None:
             return Batch(cursor)
-        lines, unreadable = self._parse(chunk.entries)
         first_ms, last_ms = (lines.times_ms[0], lines.times_ms[-1]) if lines else (now_ms, cursor.at_ms)
         gaps = []
         if not is_continuous or (is_first_detached and place[0] == 0 and chunk.file is not files[0]):
@@ -76,6 +92,28 @@ class FileTail:
         last = chunk.entries[chunk.entries.rfind(b"\n", 0, -1) + 1 :]
         after = Cursor(last_ms, count, chunk.file.inode, chunk.end, len(last), zlib.crc32(last))
         return Batch(after, lines, tuple(gaps), has_more)
+
+    def _to_line_end(self, first: _Chunk, following: Iterator[_Chunk]) -> tuple[_Chunk, bool]:
+        """Shorten or extend `first`, which ends inside a long line. Also return whether more entries follow."""
+        long_lines = LongLines[None]()
+        entries = bytearray()
+        whole_bytes = 0
+        for chunk in chain([first], following):
+            offset = chunk.end - len(chunk.entries)
+            for entry in chunk.entries.splitlines(keepends=True):
+                entries += entry
+                offset += len(entry)
+                pieces, _ = self._parse(entry)
+                for stream, text, is_cut in zip(pieces.stderr, pieces.texts, pieces.cuts, strict=True):
+                    long_lines.add(None, stream, text, is_cut=bool(is_cut))
+                if long_lines.is_inside_line and len(entries) < _EXTENDED_BYTES_MAX:
+                    continue
+                if chunk is not first:
+                    return _Chunk(chunk.file, offset, bytes(entries)), True
+                whole_bytes = len(entries)
+            if whole_bytes:
+                return _Chunk(first.file, first.end - len(entries) + whole_bytes, first.entries[:whole_bytes]), True
+        return _Chunk(chunk.file, chunk.end, bytes(entries)), False
 
     def _open(self, stack: contextlib.ExitStack) -> tuple[list[_File], bool]:
         """Open the files, oldest first. Also return whether the first is deleted, so that others may be missing."""
@@ -136,6 +174,10 @@ class _Chunk:
     file: _File
     end: int
     entries: bytes
+
+
+def _ends_inside_line(pieces: Lines) -> bool:
+    return any(pieces.cuts) and not line_ends(pieces)[-1]
 
 
 def _describe(fd: int) -> _File:

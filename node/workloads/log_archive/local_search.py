@@ -111,7 +111,7 @@ class LocalSearch:
                 continue  # a worker that no longer runs the project has only the masks from when it stored the lines
             texts = [records[index].text for index in indexes]
             streams = [(records[index].allocation, records[index].stream) for index in indexes]
-            # The archive does not say which lines were cut, and joining two whole ones does no harm.
+            # An archive has pieces of lines that were too long or stored by 0.7.0. Joining whole ones does no harm.
             joined = JoinedLines(texts, streams, [len(text) >= LONG_PIECE_CHARACTERS for text in texts], {})
             find_masks = await self._recorder.open_finder(project, None)
             masks = await find_masks(joined.text)

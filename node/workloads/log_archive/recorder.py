@@ -31,6 +31,7 @@ from node.workloads.log_archive.file_tail import FileTail
 from node.workloads.log_archive.flood_limit import FloodLimit
 from node.workloads.log_archive.segments import Origin
 from node.workloads.log_archive.store import SWEEP_MS, LogStore
+from node.workloads.long_lines import join_pieces
 from node.workloads.masked_logs import LogMasker, OpenFinder
 from orca.errors import InstanceNotFoundError, OrcaError
 from orca.model.ids import AllocationId, split_service_id
@@ -285,7 +286,7 @@ class LogRecorder:
             one.tail = ApiTail(runtime, one.allocation) if files is None else FileTail(files)
         one.is_uncertain = one.is_due  # an event may have come meanwhile
 
-    async def _copy(self, one: _Instance) -> None:
+    async def _copy(self, one: _Instance, *, is_last: bool = False) -> None:
         if one.origin is None:
             return
         if one.cursor is None:
@@ -300,7 +301,7 @@ class LogRecorder:
             if isinstance(one.tail, ApiTail):
                 batches, cost = await one.tail.read(cursor, allowance) or [Batch(cursor)], LINE_COST
             else:
-                read = partial(one.tail.read, cursor, began_ms, is_flood=allowance == 0)
+                read = partial(one.tail.read, cursor, began_ms, is_flood=allowance == 0, is_last=is_last)
                 batches, cost = [await self._in_thread(read)], int(allowance > 0)
             with trio.CancelScope(shield=True):  # the file that these lines came from may already be released
                 for batch in batches:
@@ -315,7 +316,7 @@ class LogRecorder:
     async def _close(self, one: _Instance) -> None:
         is_complete = one.is_drained
         if isinstance(one.tail, FileTail):
-            await self._copy(one)
+            await self._copy(one, is_last=True)
             one.tail.close()
             is_complete = True
         await self._store_end(one, is_complete=is_complete)
@@ -328,12 +329,12 @@ class LogRecorder:
                 await self._store(one, Batch(msgspec.structs.replace(one.cursor, is_closed=True), gaps=gaps))
 
     async def _store(self, one: _Instance, batch: Batch) -> None:
-        origin, lines = one.origin, batch.lines
+        origin = one.origin
         assert origin is not None, "only an identified instance has a cursor"
-        redacted = await self._mask(one, batch)
+        lines, redacted = join_pieces(batch.lines, await self._mask(one, batch))
 
         def write() -> None:
-            block = pack(batch, redacted, self.clock.wall())
+            block = pack(replace(batch, lines=lines), redacted, self.clock.wall())
             if host_lead_ms(self.clock) < 0:  # Docker has dated these lines in the past, so they would expire early
                 block = replace(block, last_ms=max(block.last_ms, self.clock.wall()))
             self.store.append(origin, block)

@@ -237,10 +237,10 @@ def test_secret_that_another_service_logs_is_masked_also_across_the_cut_in_a_lon
         output = node.cli("logs", "shop/talker", "--json", *options).good().out
         return [json.loads(line)["text"].lstrip(".") for line in output.splitlines()]
 
-    until(lambda: len(shown("--since", "1h")) == 4, "the lines are archived")
+    until(lambda: len(shown("--since", "1h")) == 3, "the lines are archived")
     set_secret(node, "late", late, "--project", "shop")
 
-    masked = ["GET /[redacted]", "GET /hooks/[redacted]", "[redacted]", "[redacted] end"]
+    masked = ["GET /[redacted]", "GET /hooks/[redacted]", "[redacted] end"]
     assert shown() == shown("--since", "1h") == masked
     assert shown("--tail", "1") == masked[-1:]
     for guess in (late[:8], TOKEN[:7], TOKEN[7:]):

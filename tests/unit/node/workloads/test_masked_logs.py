@@ -17,7 +17,7 @@ from node.core.secrets.joined_lines import MARGIN_CHARACTERS
 from node.mesh.length_prefixed_stream import FrameStream
 from node.runtime.interface import LogStream
 from node.runtime.wasm.logs import LINE_BYTES_MAX, AllocationLog
-from node.workloads.masked_logs import LogMasker, read_masked
+from node.workloads.masked_logs import LogMasker, read_lines
 from orca.errors import ForbiddenError, NotAvailableError
 from orca.model.replicas.allocation import Allocation
 from orca.model.spec.service import LogSpec
@@ -83,7 +83,7 @@ class Log:
         async def keep(line):
             lines.append(line.text)
 
-        await read_masked(self, "a", find, keep, **options)
+        await read_lines(self, "a", find, keep, **options)
         return lines
 
 
@@ -145,7 +145,7 @@ async def test_secret_is_masked_wherever_a_long_line_is_cut(find, log, written):
 
     shown = [line.lstrip(".") for line in await log.read(find)]
 
-    assert shown == ["[redacted]", "meanwhile", "[redacted] end"] * (len(written) - 1)
+    assert shown == ["meanwhile", "[redacted] end"] * (len(written) - 1)
 
 
 @pytest.mark.parametrize("earlier_lines", [0, 40])
@@ -155,17 +155,46 @@ async def test_reading_from_the_middle_of_a_long_line_shows_no_rest_of_a_secret(
     log.now_ms += 5
     log.write(f"{TOKEN[5:]} end\n")
 
-    assert await log.read(find, tail=1) == ["[redacted] end"]
-    assert await log.read(find, since_ms=log.now_ms - 1) == ["[redacted] end"]
+    whole = "." * (LINE_BYTES_MAX - 3) + "[redacted] end"
+    assert await log.read(find, tail=1) == [whole]
+    assert await log.read(find, since_ms=log.now_ms - 1) == [whole]
     assert await log.read(find, tail=0) == []
-    assert len(await log.read(find, tail=100)) == earlier_lines + 2
+    assert len(await log.read(find, tail=100)) == earlier_lines + 1
+
+
+@pytest.mark.parametrize("length", [LINE_BYTES_MAX - 1, LINE_BYTES_MAX, 2 * LINE_BYTES_MAX, 40_000, 2**20])
+async def test_long_line_stays_one_line_and_counts_once_in_a_tail(log, length):
+    lines = [*["short"] * 20, "a" * length, "b" * length, "last"]
+    log.write("\n".join(lines) + "\n")
+
+    assert await log.read(None) == lines
+    assert await log.read(None, tail=2) == lines[-2:]
+    assert await log.read(None, tail=4) == lines[-4:]
+
+
+async def test_output_without_line_breaks_is_divided_beyond_the_limit(log):
+    log.write("x" * 3 * 2**20 + "\n")
+    lengths = list(map(len, await log.read(None)))
+    assert (len(lengths), sum(lengths)) == (3, 3 * 2**20)
+
+
+async def test_followed_long_line_waits_for_its_end_while_the_other_stream_goes_on(find, log):
+    send, receive = trio.open_memory_channel(0)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(lambda: read_lines(log, "a", find, send.send, follow=True))
+        log.write("x" * 40_000)
+        log.write("meanwhile\n", LogStream.STDERR)
+        assert (await receive.receive()).text == "meanwhile"
+        log.write("end\n")
+        assert (await receive.receive()).text == "x" * 40_000 + "end"
+        nursery.cancel_scope.cancel()
 
 
 async def test_followed_log_shows_its_tail_and_then_each_new_line(find, log):
     log.write("earlier\n" * 40 + "last\n")
     send, receive = trio.open_memory_channel(0)
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(lambda: read_masked(log, "a", find, send.send, follow=True, tail=1))
+        nursery.start_soon(lambda: read_lines(log, "a", find, send.send, follow=True, tail=1))
         assert (await receive.receive()).text == "last"
         log.write(f"new {TOKEN}\n")
         assert (await receive.receive()).text == "new [redacted]"
@@ -193,7 +222,7 @@ async def test_no_part_of_a_secret_is_left_however_lines_are_cut_and_batched(fin
 async def test_both_sides_of_a_character_that_docker_has_cut_in_two_are_masked(cluster, find):
     cluster.set_secret("shop/word", "Schlüsselwort")
     first, second = await mask(find, "." * 5000 + "Schl\ufffd", "\ufffdsselwort" + "." * 5000, cuts={0})
-    assert (first.strip("."), second.strip(".")) == ("[redacted]", "[redacted]")
+    assert (first + second).strip(".") == "[redacted]"
 
 
 async def test_first_line_after_a_gap_may_be_the_rest_of_a_long_one(find):

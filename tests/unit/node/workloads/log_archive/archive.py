@@ -2,6 +2,9 @@
 
 import json
 from datetime import UTC, datetime
+from itertools import batched
+
+from msgspec.structs import replace
 
 from node.api.query_param_types import LogsQuery
 from node.runtime.docker.streams.log_files import DockerLogFiles
@@ -13,6 +16,7 @@ from node.workloads.log_archive.line_pattern import LinePattern
 from node.workloads.log_archive.search import Search
 from node.workloads.log_archive.segments import Origin
 from node.workloads.log_archive.store import LogStore
+from node.workloads.long_lines import join_pieces
 from orca.config import _LogsSection
 from orca.model.spec.service import RuntimeKind
 
@@ -47,21 +51,24 @@ class Archive:
         batch = Batch(Cursor(self.now_ms, len(texts), is_closed=is_closed), lines)
         self.store.append(of or origin(), pack(batch, {}, self.now_ms))
 
-    def print(self, *texts, after_ms=1):
+    def print(self, *texts, after_ms=1, end="\n", stream="stdout"):
         self.now_ms += after_ms
         time = f"{datetime.fromtimestamp(self.now_ms / 1000, UTC):%Y-%m-%dT%H:%M:%S.%f}".rstrip("0").rstrip(".")
         with self.files.path.open("a") as file:
-            file.writelines(json.dumps({"log": f"{one}\n", "time": f"{time}Z"}) + "\n" for one in texts)
+            for text in texts:
+                for piece in map("".join, batched(f"{text}{end}", 16 * 1024, strict=False)):
+                    file.write(json.dumps({"log": piece, "stream": stream, "time": f"{time}Z"}) + "\n")
 
     def rotate(self):
         for number, path in reversed(list(enumerate(self.files.paths()[:2]))):
             path.replace(f"{self.files.path}.{number + 1}")
         self.files.path.touch()
 
-    def copy(self, *, is_flood=False):
+    def copy(self, **options):
         cursor = self.store.cursor("aaaa") or Cursor()
-        while (batch := self.tail.read(cursor, self.now_ms, is_flood=is_flood)).cursor != cursor:
-            self.store.append(origin(), pack(batch, {}, self.now_ms))
+        while (batch := self.tail.read(cursor, self.now_ms, **options)).cursor != cursor:
+            lines, _ = join_pieces(batch.lines, {})
+            self.store.append(origin(), pack(replace(batch, lines=lines), {}, self.now_ms))
             cursor = batch.cursor
 
     def search(self, **parameters):

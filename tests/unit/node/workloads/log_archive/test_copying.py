@@ -10,6 +10,7 @@ from node.core.monitoring.log_export_queue import ExportBatch, LogExportQueue
 from node.runtime.interface import LogLine, LogStream
 from node.workloads.log_archive.api_tail import ApiTail
 from node.workloads.log_archive.blocks import Cursor, Loss
+from node.workloads.log_archive.file_tail import LINE_END_MS
 from node.workloads.log_archive.flood_limit import FloodLimit
 
 
@@ -40,6 +41,36 @@ def test_log_that_was_moved_to_another_disk_continues_by_time(archive, tmp_path)
     archive.restart()
     archive.copy()
     assert archive.search() == (["a"] * 3, "")
+
+
+def test_long_lines_are_stored_and_searched_whole_wherever_a_read_ends(archive):
+    printed = ["short", "a" * 40_000, *["b" * 100_000] * 5, "c" * 16_384, "between", "d" * 2**20, "last"]
+    archive.print(*printed)
+    archive.copy()
+    assert archive.search() == (printed, "")
+    assert archive.search(grep="^a+$") == (["a" * 40_000], "")
+
+
+def test_long_line_is_stored_once_its_end_follows_even_after_a_rotation_and_a_restart(archive):
+    archive.print("before")
+    archive.print("x" * 32_768, end="")
+    archive.print("meanwhile", stream="stderr")
+    archive.copy()
+    assert archive.search() == (["before"], "")
+
+    archive.rotate()
+    archive.restart()
+    archive.print("end")
+    archive.copy()
+    assert archive.search() == (["before", "meanwhile", "x" * 32_768 + "end"], "")
+
+
+@pytest.mark.parametrize(("waited_ms", "is_last"), [(LINE_END_MS, False), (0, True)])
+def test_long_line_that_never_ends_is_stored_as_it_is(archive, waited_ms, is_last):
+    archive.print("x" * 32_768, end="")
+    archive.now_ms += waited_ms
+    archive.copy(is_last=is_last)
+    assert archive.search() == (["x" * 32_768], "")
 
 
 def test_end_of_a_deleted_log_is_still_read(archive):
