@@ -3,7 +3,6 @@
 from functools import partial
 from typing import Final
 
-import structlog
 import trio
 
 from consensus.state.queries.updates.status import is_shut
@@ -12,7 +11,6 @@ from node.cluster.setup import ClusterServices
 from node.feature import Feature, NodeContext
 from node.ingress.certificates import Certificates
 from node.ingress.certificates.acme_api_operations import CertificateService
-from node.ingress.drain_policy import aborts_after_drain
 from node.ingress.endpoints.certificates import CertificateEndpoints
 from node.ingress.endpoints.dashboard_domain import DashboardDomainEndpoints
 from node.ingress.endpoints.public_address import PublicAddressEndpoints
@@ -38,7 +36,6 @@ from orca.model.ids import AllocationId, NodeId, ProjectName, ServiceId, display
 from orca.model.replicas.allocation import Allocation, DesiredStatus
 from orca.model.updates.progress import UpdatePhase
 
-_log = structlog.get_logger("orca.node")
 WITHDRAW_S: Final = 5.0
 SHUT_S: Final = 10.0
 """The time that a node has to shut a project, apart from the drain."""
@@ -168,10 +165,7 @@ class Ingress:
         self.routes.publish()
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self.cluster_drain.drain_all, allocation.id, timeout_s)
-            cut_off = await self._drain_local(allocation.id, timeout_s)
-        if cut_off:
-            name = f"{display_name(allocation.service)}.{allocation.slot + 1}"
-            _log.warning("drain timed out with requests in flight", copy=name, requests=cut_off)
+            await self._drain_local(allocation.id, timeout_s)
 
     async def confirm_shut(self, project: ProjectName) -> None:
         """Return once every node makes the new clients of a shut project wait, and has drained the earlier ones.
@@ -227,39 +221,40 @@ class Ingress:
         if not self.routes.outlives_daemon(allocation):
             await self._proxy.wait_unrouted(allocation)
 
-    async def _drain_local(self, allocation: AllocationId, timeout_s: float) -> int:
-        """Drain this node's traffic to a replica on any node; return the number of requests that were cut off."""
+    async def _drain_local(self, allocation: AllocationId, timeout_s: float) -> None:
+        """Drain this node's traffic to a replica on any node.
+
+        The connections that outlast the drain of a stopping replica stay open until it exits, as under Compose. At its
+        stop signal, an app may tell their clients to connect again.
+        """
         state = self._cluster.replica.state
         placed = state.allocations.get(allocation)
         if placed is not None and is_shut(state, state.spec_of(placed).project):
-            return await self._drain_shut(placed, timeout_s)
+            await self._drain_shut(placed, timeout_s)
+            return
         if self.routes.is_direct(allocation):
-            return 0  # its daemon is stopping, which open connections do not depend on
+            return  # its daemon is stopping, which open connections do not depend on
 
         # A peer that only restarts its daemon must not wait for database connections that never end.
         is_stopping = (
             placed is None or placed.node == self._context.identity.node or placed.desired is DesiredStatus.STOPPED
         )
-        aborts = placed is None or not is_stopping or aborts_after_drain(state.spec_of(placed))
         async with trio.open_nursery() as nursery:
             if self._network.discovery is not None and is_stopping:
                 nursery.start_soon(self._network.discovery.drain, allocation, timeout_s)
             if is_stopping:
                 nursery.start_soon(self.gate.drain, allocation, timeout_s)
-            cut_off = await self._proxy.drain(allocation, timeout_s, aborts=aborts)
-        return cut_off  # noqa: RET504 - after the nursery has ended
+            await self._proxy.drain(allocation, timeout_s, aborts=placed is None or not is_stopping)
 
-    async def _drain_shut(self, allocation: Allocation, timeout_s: float) -> int:
+    async def _drain_shut(self, allocation: Allocation, timeout_s: float) -> None:
         """Like `_drain_local`, for a replica of a shut project. Calls inside the project go on."""
         state = self._cluster.replica.state
-        spec = state.spec_of(allocation)
-        if state.updates[spec.project].phase is not UpdatePhase.SHUTTING:
-            return 0  # Its clients have had their time, and others are waiting.
+        if state.updates[state.spec_of(allocation).project].phase is not UpdatePhase.SHUTTING:
+            return  # Its clients have had their time, and others are waiting.
 
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self.gate.drain, allocation.id, timeout_s)
-            cut_off = await self._proxy.drain(allocation.id, timeout_s, aborts=aborts_after_drain(spec))
-        return cut_off  # noqa: RET504 - after the nursery has ended
+            await self._proxy.drain(allocation.id, timeout_s, aborts=False)
 
     def _port_failed(self, reason: str) -> None:
         self._context.record(EventKind.PORT_REFUSED, reason, Severity.WARNING)

@@ -55,9 +55,10 @@ read may be sent twice, which it also is if the owner changes while it waits. Th
 confirmation after each `upload_window`, so that other responses do not wait behind a large upload.
 
 Draining. Before a replica stops, its node asks every live node to drain it (`cluster_drain`). Each acknowledges when
-the target has left its table and again when its last request has finished, so no request fails. A node that shuts down
-drains all its replicas together, marks each remaining response as the last on its connection and stops accepting. On an
-in-place restart the listening sockets stay open (`socket_handoff`) and clients wait in the kernel's backlog.
+the target has left its table and again when its last request has finished, so no request fails. What outlasts the
+drain, such as a WebSocket, stays open until the replica ends it. A node that shuts down drains all its replicas
+together, marks each remaining response as the last on its connection and stops accepting. On an in-place restart the
+listening sockets stay open (`socket_handoff`) and clients wait in the kernel's backlog.
 
 Route rules. A `RoutePolicy` (`route_policy`) is compiled with the table. It covers access (`access_control`: addresses,
 `rate_limit` with `cluster_rate_limit`, `basic_auth`, forward auth), header changes, sticky sessions and `compression`.

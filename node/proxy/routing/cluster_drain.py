@@ -53,7 +53,7 @@ class ClusterDrain:
         self,
         mesh: Mesh,
         unrouted: Callable[[AllocationId], Awaitable[None]],
-        drained: Callable[[AllocationId, float], Awaitable[int]],
+        drained: Callable[[AllocationId, float], Awaitable[None]],
         *,
         others: Callable[[], Iterable[NodeId]],
         intent: AppliedLog,

@@ -1,7 +1,7 @@
 """TCP passthrough for service ports and for TLS that replicas terminate themselves.
 
 Targets come from the route table, so a stopping replica is drained as usual: it gets no new connections, and existing
-ones have until the drain timeout. Like a request, a connection waits if no replica is ready.
+ones go on until it exits. Like a request, a connection waits if no replica is ready.
 """
 
 import contextlib
