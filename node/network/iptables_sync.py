@@ -1,7 +1,7 @@
 """Keep the kernel's forwarding rules in sync with the replicas of the cluster."""
 
 import contextlib
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Collection
 from functools import partial
 from typing import Final
 
@@ -94,6 +94,15 @@ class Forwarding:
             return ""
         mapped = (one.cluster for one in self._published.mappings if one.allocation == allocation)
         return routed_address(self._published.subnets, Container(allocation, attachments)) or next(mapped, "")
+
+    def lacks_rules_for(self, addresses: Collection[str]) -> bool:
+        """Return whether the container with `addresses` is on several networks, and its rules are still to be written.
+
+        Until then, the relay would take its calls, and the servers would not see its address.
+        """
+        if len(addresses) < 2 or self._published is None or self._failure:
+            return False
+        return not any(client.attachments[0].address in addresses for client in self._published.multihomed)
 
     async def catch_up(self) -> None:
         """Return once no rule is older than this call. Raises RuntimeUnavailableError."""

@@ -1,6 +1,6 @@
 """Map virtual addresses to services, and services to the replicas that take connections. No I/O."""
 
-from collections.abc import Callable, Iterator, Mapping, Sequence, Set
+from collections.abc import Callable, Mapping, Sequence, Set
 from ipaddress import IPv4Address
 from typing import Final
 
@@ -40,6 +40,8 @@ from orca.timing.clock_rng_ids import Rng
 
 STARTING_MS: Final = 20_000
 """Period after a state change during which a replica is expected to become ready."""
+_RUNNING: Final = frozenset({Phase.RUNNING, Phase.STOPPING})
+_SENDING: Final = _RUNNING | {Phase.STARTING}
 Attachments = Mapping[AllocationId, tuple[Attachment, ...]]
 
 
@@ -148,6 +150,8 @@ class Directory:
         """
         state = self._state()
         running = self._running(containers)
+        # A container that is starting takes no traffic, but its post_start hooks may call services.
+        clients = self._running(containers, _SENDING).values()
         node = state.nodes.get(self.own)
         subnets = () if node is None else node.subnets
         reusable = (each for one in running.values() for each in one.attachments if is_reusable(subnets, each))
@@ -176,8 +180,8 @@ class Directory:
         return Table(
             services=tuple(routes),
             starting=tuple(starting),
-            multihomed=tuple(one for one in running.values() if len(one.attachments) > 1),
-            isolated=tuple(self._isolated(containers)),
+            multihomed=tuple(client for client in clients if len(client.attachments) > 1),
+            isolated=tuple(filter(self._is_isolated, clients)),
             reservations=self._book.reservations(state.services),
             bridges=frozenset(bridges),
             subnets=() if node is None else node.subnets,
@@ -209,12 +213,9 @@ class Directory:
         """Return whether `project` is a preview that makes no outgoing connections."""
         return is_withheld(self._state(), project, Allowance.OUTGOING)
 
-    def _isolated(self, containers: Attachments) -> Iterator[Container]:
-        """Yield those on internal networks only. One that is starting counts, since its post_start hooks use names."""
-        for allocation, attachments in containers.items():
-            spec = self.spec_of(allocation)
-            if spec and is_isolated(spec) and self._phase(allocation) in {Phase.STARTING, Phase.RUNNING, Phase.STOPPING}:
-                yield Container(allocation, attachments)
+    def _is_isolated(self, container: Container) -> bool:
+        spec = self.spec_of(container.allocation)
+        return spec is not None and is_isolated(spec)
 
     def _sealed_bridges(self, containers: Attachments, bridges: Mapping[str, str]) -> frozenset[str]:
         """`bridges` has those on which a container is about to start, but not those of a service that was removed."""
@@ -326,11 +327,11 @@ class Directory:
         status = self._observed.statuses.get(allocation)
         return Phase.PENDING if status is None else status.phase
 
-    def _running(self, containers: Attachments) -> dict[AllocationId, Container]:
+    def _running(self, containers: Attachments, phases: Set[Phase] = _RUNNING) -> dict[AllocationId, Container]:
         return {
             one: Container(one, containers[one])
             for one in self._state().allocation_table.of_node(self.own)
-            if one in containers and self._phase(one) in {Phase.RUNNING, Phase.STOPPING}
+            if one in containers and self._phase(one) in phases
         }
 
     def _ready(self, record: ServiceRecord) -> tuple[Backend, ...]:

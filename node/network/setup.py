@@ -305,7 +305,9 @@ class Network:
         forwarding.addresses_changed.subscribe(self.addresses_changed)
         self._forwarding = forwarding
         snapshots = SnapshotBuilder(node, lambda: replica.state, context.observed, directory, containers)
-        dns = DnsService(str(directory.node_address), context.data_path, snapshots, context.observed)
+        dns = DnsService(
+            str(directory.node_address), context.data_path, snapshots, context.observed, forwarding.lacks_rules_for
+        )
         discovery = ServiceDiscovery(dns, containers, self._relay, kernel, forwarding, self._has_left, self.engine)
         docker.name_by(discovery)
         docker.join_network(self)

@@ -1,7 +1,7 @@
 """Run DNS in the daemon, and keep the fallback server ready to replace it."""
 
 import contextlib
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterator
 from functools import partial
 from importlib import import_module
 from pathlib import Path
@@ -42,9 +42,17 @@ VERIFY_S: Final = 10.0
 
 
 class DnsService:
-    """DNS at the node's `address`."""
+    """DNS at the node's `address`. For `lacks_rules_for`, see `DnsServer`."""
 
-    def __init__(self, address: str, data_path: Path, builder: SnapshotBuilder, observed: WatchedObservedTable) -> None:
+    def __init__(
+        self,
+        address: str,
+        data_path: Path,
+        builder: SnapshotBuilder,
+        observed: WatchedObservedTable,
+        lacks_rules_for: Callable[[Collection[str]], bool],
+    ) -> None:
+        self._lacks_rules_for = lacks_rules_for
         self.address = address
         self._path = data_path.absolute() / FILE_NAME
         self._builder = builder
@@ -78,7 +86,9 @@ class DnsService:
 
         self._inherited = await trio.to_thread.run_sync(load_snapshot, self._path)
         sockets = await acquire_sockets(self.address)
-        server = DnsServer(sockets, lambda: self._inherited or self._builder.current(), CALLER_WAIT_S)
+        server = DnsServer(
+            sockets, lambda: self._inherited or self._builder.current(), CALLER_WAIT_S, self._lacks_rules_for
+        )
         try:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(sockets.refuse_handovers)

@@ -104,6 +104,11 @@ class Resolver:
             return [] if is_internal_name(name) else None
         return _addresses(found, None)
 
+    def addresses_of(self, client: str) -> tuple[str, ...]:
+        """Return all addresses of the container that is `client`; none if it is unknown."""
+        caller = self._callers.get(client)
+        return () if caller is None else caller.container.addresses
+
     def needs_caller(self, name: str, client: str) -> bool:
         """Return whether `client` is unknown, as a container is right after its start, and the response may differ."""
         if client in self._callers:
@@ -113,8 +118,11 @@ class Resolver:
         if not is_internal_name(name):
             return self._index.may_be_service(name)
         found = next(filter(None, map(self._index.find, queries_for(name, None))), None)
-        # It may be the replica that it asks for.
-        return found is not None and (found.kind >= Kind.COMPOSE_REPLICA or found.service.is_starting_here)
+        if found is None:
+            return False
+        may_be_asked_for = found.kind >= Kind.COMPOSE_REPLICA or found.service.is_starting_here
+        starting = (service for service in self.snapshot.services if service.is_starting_here)
+        return may_be_asked_for or any(len(service.networks) > 1 for service in starting)
 
     @cached_property
     def _index(self) -> NameIndex:

@@ -1,7 +1,7 @@
 """Serve DNS over UDP and TCP. The daemon and the fallback server both run this."""
 
 import contextlib
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from functools import partial
 from typing import Final
 
@@ -25,9 +25,19 @@ FINISH_S: Final = 4.0
 
 
 class DnsServer:
-    """Responds from the current `snapshot`. A query waits up to `caller_wait_s` for a new replica to appear there."""
+    """Responds from the current `snapshot`. A query waits up to `caller_wait_s` for a new replica to appear there.
 
-    def __init__(self, sockets: DnsSockets, snapshot: Callable[[], DnsSnapshot], caller_wait_s: float = 0.0) -> None:
+    A container that asks for a service also waits while the host `lacks_rules_for` its addresses.
+    """
+
+    def __init__(
+        self,
+        sockets: DnsSockets,
+        snapshot: Callable[[], DnsSnapshot],
+        caller_wait_s: float = 0.0,
+        lacks_rules_for: Callable[[Collection[str]], bool] = lambda _: False,
+    ) -> None:
+        self._lacks_rules_for = lacks_rules_for
         self._sockets = sockets
         self._snapshot = snapshot
         self._caller_wait_s = caller_wait_s
@@ -122,7 +132,9 @@ class DnsServer:
             answer = resolver.resolve_address(question.name, client, self._read_calls)
         else:
             answer = resolver.resolve(question.name, client, self._read_calls, is_about_host=question.is_about_host)
-        return answer._replace(may_change=True) if resolver.needs_caller(question.name, client) else answer
+
+        is_early = isinstance(answer.records, list) and self._lacks_rules_for(resolver.addresses_of(client))
+        return answer._replace(may_change=True) if is_early or resolver.needs_caller(question.name, client) else answer
 
     def _resolver(self) -> Resolver:
         if (snapshot := self._snapshot()) is not self._cached.snapshot:

@@ -81,7 +81,9 @@ class Kernel:
             for chain in names:
                 await succeeds(_iptables(table, "-N", chain))
         await run_command(_RESTORE, restore_input(self._relay_rules))
-        await succeeds(_RESTORE, chains.call_rules())  # everything else works on a kernel without xt_hashlimit
+        with contextlib.suppress(RuntimeUnavailableError):  # everything else works on a kernel without xt_hashlimit
+            await run_command(_RESTORE, restore_input({"filter": chains.call_rules()}))
+            self._relay_rules["filter"] = {**self._relay_rules["filter"], **chains.call_rules()}
         for table, hook, chain in self._hooks:
             if not await succeeds(_iptables(table, "-C", hook, "-j", chain)):
                 await run_command(_iptables(table, "-A" if hook == "FORWARD" else "-I", hook, "-j", chain))

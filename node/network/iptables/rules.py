@@ -67,11 +67,10 @@ class Chains:
         accepted.append(f"-i {self._tunnel} -p tcp --dport {GATE_PORT} -j ACCEPT")
         return {"nat": {self.entry: entry}, "filter": {self.input: accepted}}
 
-    def call_rules(self) -> str:
+    def call_rules(self) -> RulesByChain:
         """Record which containers call which, for DNS. The nodes' own addresses in the tunnel end in 1."""
         calling = f"-o {BRIDGES} -m conntrack --ctdir ORIGINAL {recording_match(self._node)}"
-        rules = [f"-i {BRIDGES} {calling}", f"-i {self._tunnel} ! -s 0.0.0.1/0.0.0.255 {calling}"]
-        return restore_input({"filter": {self.calls: rules}})
+        return {self.calls: [f"-i {BRIDGES} {calling}", f"-i {self._tunnel} ! -s 0.0.0.1/0.0.0.255 {calling}"]}
 
     def raw_rules(self) -> str:
         """Exempt the tunnel from the rules with which Docker 28 drops packets that are routed to a container."""

@@ -1,6 +1,7 @@
 """A client that resolves a service name once keeps reaching the service."""
 
 import contextlib
+import re
 import signal
 import socket
 import subprocess
@@ -88,6 +89,30 @@ def test_replica_reaches_itself_and_its_siblings_and_servers_see_their_clients(h
     assert reached == set(host.container_ids(f"{name}/{name}"))
 
 
+@pytest.mark.parametrize("node", ["n1", "n2"], ids=["same host", "other host"])
+def test_server_finds_its_client_by_name_and_that_address_survives_a_redeploy(hosts, host, node):
+    def deploy(version):
+        poller = echo("poller", version, node=node, more='networks = ["another", "default"]')
+        host.deploy(echo("agent") + poller, "--project", "watch")
+
+    deploy("one")
+    place = next(candidate for candidate in hosts if candidate.name == node)
+    agent, poller = Client(host, "agent", "watch"), Client(place, "poller", "watch")
+    with agent.open() as listener, poller.open() as connection:
+        listener.bind(("", PORT + 1))
+        listener.listen()
+        connection.connect((poller.resolve("agent"), PORT + 1))
+        accepted, (seen, _) = listener.accept()
+        accepted.close()
+    assert agent.resolve("poller") == seen
+    (name,) = re.findall(r"name = (\S+)", host.docker("exec", agent.id, "busybox", "nslookup", seen))
+    assert agent.resolve(name) == seen
+
+    deploy("two")
+    until(lambda: poller.id not in place.container_ids("watch/poller"), "the old replica stops")
+    assert agent.version(seen) == "two"
+
+
 def test_single_replica_can_bind_to_its_own_name(client):
     assert client.resolve("client") == client.address
 
@@ -104,6 +129,20 @@ def test_open_connection_is_drained_while_new_ones_go_to_the_successor(hosts, ho
         pause(2)  # longer than the stop timeout
         assert echoes(connection)
     until(lambda: old not in target.container_ids(f"default/{name}"), "the drained replica stops")
+
+
+def test_connection_that_outlasts_its_drain_gets_what_the_app_sends_at_the_stop_signal(hosts, host):
+    listening = f"busybox nc -ll -p {PORT} -e sh -c 'echo hello; until [ -e /stopping ]; do sleep 0.1; done; echo bye'"
+    script = f"trap 'touch /stopping; sleep 0.5; exit' TERM; {listening} & wait"
+    settings = f'port = {PORT}\ndrain_timeout = "1s"\ningress.tcp = [{PORT}]'
+    host.deploy(worker("chat", script, more=settings))
+    with contextlib.ExitStack() as stack:
+        connections = [stack.enter_context(Client(host, "client").open()) for _ in hosts]
+        for connection, entry in zip(connections, hosts, strict=True):
+            until(lambda: connection.connect_ex((entry.address, PORT)) == 0, "the port is open")  # noqa: B023
+            assert connection.recv(100) == b"hello\n"
+        host.orca("stop", "chat").good()
+        assert [connection.recv(100) for connection in connections] == [b"bye\n"] * len(hosts)
 
 
 def test_connection_wakes_a_service_that_was_scaled_to_zero(host, client):
@@ -182,7 +221,11 @@ def test_every_name_crosses_hosts_and_an_internal_network_reaches_nothing_else(h
     host.deploy(
         echo("far", "far", node="n2", more=f"{names}\nnetworks = {{ {back} }}")
         + echo("near", "near", more=f'links = {{ sql = "far" }}\nnetworks = {{ {back} }}')
-        + echo("both", "both", more=f'links = {{ sql = "far" }}\nnetworks = {{ {back}, {shared} }}'),
+        + echo(
+            "both",
+            "both",
+            more=f'aliases = ["both.example.test"]\nlinks = {{ sql = "far" }}\nnetworks = {{ {back}, {shared} }}',
+        ),
         "--project",
         "inner",
     )
@@ -196,6 +239,8 @@ def test_every_name_crosses_hosts_and_an_internal_network_reaches_nothing_else(h
         for name in ("far", "box", "far.example.test", "sql", "inner-far-1"):
             assert client.version(client.resolve(name)) == "far", name
     assert both.version(both.resolve("near")) == "near"
+    assert near.resolve("both").startswith("198.18."), "a container's address would not survive a deploy"
+    assert near.resolve("both.example.test") == near.resolve("both")
     assert both.version(both.resolve("other")) == "other"
     if default:
         subprocess.run([*routes, "add", *default], check=True)

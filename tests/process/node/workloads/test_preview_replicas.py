@@ -7,7 +7,6 @@ from types import SimpleNamespace
 import psutil
 import pytest
 
-from node.runtime.docker.network.resolv_conf import ResolvConfFiles
 from node.workloads.preview_replicas import as_preview_of
 from orca.model.spec.connectivity import options_of, with_options
 from orca.model.spec.service import MountKind, MountSpec
@@ -52,10 +51,3 @@ async def test_file_system_inside_a_bind_is_read_only_too(tmp_path, monkeypatch)
     )
     own = MountSpec(source="data", target="/conf/data")
     assert await mounts_of(bind(tmp_path), own) == (bind(tmp_path), bind(tmp_path / "disk", "/conf/disk"), own)
-
-
-def test_client_on_internal_networks_asks_the_node_when_docker_passes_on_no_name(tmp_path):
-    ResolvConfFiles(tmp_path).mount(
-        "a1", {"Mounts": [], "Dns": ["198.18.0.1", "192.0.2.53"]}, silent_server="10.0.0.254"
-    )
-    assert (tmp_path / "a1").read_text() == "nameserver 127.0.0.11\nnameserver 198.18.0.1\nnameserver 10.0.0.254\n"

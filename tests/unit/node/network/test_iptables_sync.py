@@ -68,6 +68,19 @@ async def test_relay_serves_a_client_on_two_networks_where_docker_would_drop_its
     assert ("-i br-front -s 172.18.0.2 -d 198.18.0.20" in host.rules) is not uses_nftables
 
 
+async def test_client_on_two_networks_has_its_address_in_the_servers_once_its_rules_are_written():
+    host = Host(Table())
+    await host.forwarding.catch_up()
+    assert host.forwarding.lacks_rules_for((FRONT.address, BACK.address))
+    assert not host.forwarding.lacks_rules_for((FRONT.address,))
+
+    host.table = Table(multihomed=(Container("app", (FRONT, BACK)),))
+    await host.forwarding.catch_up()
+    assert not host.forwarding.lacks_rules_for((FRONT.address, BACK.address))
+    (rule,) = (line for line in host.rules.splitlines() if "-s 172.18.0.2 -o br-back" in line)
+    assert rule.endswith("-j SNAT --to-source 172.19.0.2")
+
+
 async def test_mapped_address_is_used_only_once_it_is_on_disk():
     mapping = AddressMapping("db", "10.48.0.7", "172.19.0.3")
     host = Host(Table(subnets=("10.48.0.0/20",), tunnel_address="10.48.0.1", mappings=(mapping,)))
