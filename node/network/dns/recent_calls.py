@@ -36,7 +36,7 @@ def read_calls(node: str, servers: Collection[str]) -> list[Call]:
     except OSError:
         return []
 
-    calls = []
+    calls: list[Call] = []
     for server in servers:
         # An entry reads `SECONDS CLIENT:0->SERVER:0 CREDIT...`.
         *before_matches, _ = listing.split(f":0->{server}:0 ")
