@@ -250,6 +250,8 @@ def _check_total_capacity(spec: ServiceSpec, node: NodeFacts) -> Infeasibility |
     gpu = spec.resources.gpu
     if gpu is not None and (fitting := sum(map(gpu.fits, node.gpus))) < gpu.count:
         has = f"{fitting} of {len(node.gpus)} GPUs that match" if node.gpus else "no GPU"
+        if partitioned := sum(device.is_partitioned for device in node.gpus):
+            has += f" ({partitioned} in MIG mode)"
         return Infeasibility(f"has {has}, a replica needs {gpu}", Outlook.LASTING)
     if not node.gpus and any(one.is_nvidia_gpu for one in options_of(spec).gpus):
         return Infeasibility("has no GPU", Outlook.LASTING)

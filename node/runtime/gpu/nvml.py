@@ -108,12 +108,14 @@ class GpuSession:
             )
         )
         model = known(lambda: nvml.nvmlDeviceGetName(handle))
+        mig_mode = known(lambda: nvml.nvmlDeviceGetMigMode(handle)[0])  # the other value is the pending mode
         return GpuReading(
             index=index,
             facts=GpuFacts(
                 id=self.ids[index],
                 model=str(model or "")[:80],
                 memory_bytes=Bytes(0 if memory is None else memory.total),
+                is_partitioned=mig_mode == nvml.NVML_DEVICE_MIG_ENABLE,
             ),
             share=None if rates is None else rates.gpu / 100,
             used_bytes=None if memory is None else memory.used,

@@ -6,11 +6,15 @@ from orca.model.units import Bytes, format_bytes
 
 
 class GpuFacts(msgspec.Struct, frozen=True, kw_only=True):
-    """A GPU of a node. `id` is its UUID, which is stable across reboots."""
+    """A GPU of a node. `id` is its UUID, which is stable across reboots.
+
+    One that `is_partitioned` is in MIG mode, in which programs can use only its instances.
+    """
 
     id: str
     model: str
     memory_bytes: Bytes
+    is_partitioned: bool = False
 
 
 class GpuRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -22,6 +26,8 @@ class GpuRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
 
     def fits(self, device: GpuFacts) -> bool:
         """Return whether `device` satisfies the request."""
+        if device.is_partitioned:
+            return False
         return self.model.casefold() in device.model.casefold() and device.memory_bytes >= (self.memory_bytes or 0)
 
     def __str__(self) -> str:

@@ -19,7 +19,7 @@ from node.runtime.gpu.nvml import GpuFault, GpuSession, _address
 from node.runtime.interface import Workload
 from orca.model.events import EventKind, Severity
 from orca.model.ids import AllocationId, ClusterId, NodeId, ServiceId, SpecRevision
-from orca.model.spec.gpu import GpuFacts
+from orca.model.spec.gpu import GpuFacts, GpuRequest
 from tests.support.consensus.desired_state import make_spec
 from tests.unit.node.runtime.gpu.replay import Replay
 
@@ -33,6 +33,16 @@ def test_unreported_device_values_are_unknown_and_the_rest_are_kept() -> None:
     assert big.heat_share == pytest.approx(0.75)
     assert (small.share, small.watts, small.uncorrected, small.heat_share) == (None, None, None, None)
     assert small.used_bytes == 4 * 2**30
+
+
+@pytest.mark.parametrize(
+    ("current", "pending", "is_offered"), [(0, 0, True), (0, 1, True), (1, 1, False), (1, 0, False)]
+)
+def test_gpu_in_mig_mode_is_not_offered_as_a_whole_one(current, pending, is_offered):
+    nvml = Replay(SESSION)
+    nvml.answer("nvmlDeviceGetMigMode", ["a"], [current, pending])
+    big, without_mig = GpuSession(nvml).read()
+    assert (GpuRequest().fits(big.facts), GpuRequest().fits(without_mig.facts)) == (is_offered, True)
 
 
 def test_faults_are_reported_once_with_their_device() -> None:
