@@ -24,8 +24,7 @@ from orca.model.spec.service import MountKind, MountSpec, RuntimeKind, ServiceSp
 from orca.model.volumes.storage import (
     Volume,
     image_mounts,
-    is_optional_host_file,
-    is_socket_directory,
+    is_system_path,
     local_volumes,
     needs_exclusive_data,
     volumes_of,
@@ -111,14 +110,11 @@ class Mounts:
             is_due = volume.id not in later and volume.mount.target not in awaited
             if volume.path and is_due and not (await inspect_path(volume.path)).exists:
                 await self._create_directory(allocation, volume, real[volume.path])
-        for mount in filter(is_socket_directory, spec.mounts):
-            if mount.source in real and not mount.must_exist and not (await inspect_path(mount.source)).exists:
+        for mount in spec.mounts:
+            is_system_bind = mount.source in real and is_system_path(mount.source)
+            if is_system_bind and not mount.must_exist and not (await inspect_path(mount.source)).exists:
                 await _make_directory(real[mount.source])
-        mounts = []
-        for index, mount in enumerate(spec.mounts):
-            # Compose would start too, but it leaves a directory of that name in the host's system.
-            if not is_optional_host_file(mount) or (await inspect_path(mount.source)).exists:
-                mounts.append(await self._unpack(allocation, index, mount))
+        mounts = [await self._unpack(allocation, index, mount) for index, mount in enumerate(spec.mounts)]
         return replace(spec, mounts=(*mounts, *image_mounts(spec, allocation.slot)))
 
     async def _resolve_binds(self, spec: ServiceSpec) -> dict[str, Path]:

@@ -84,12 +84,6 @@ def is_system_path(path: str) -> bool:
     return _SYSTEM_PATH.fullmatch(path) is not None
 
 
-def is_optional_host_file(mount: MountSpec) -> bool:
-    """Return whether `mount` shares a part of the host's system that some distributions lack, such as /etc/timezone."""
-    is_file = mount.source.startswith(("/etc/", "/usr/", "/lib/")) and is_system_path(mount.source)
-    return mount.kind is MountKind.BIND and is_file and mount.content is None and not mount.must_exist
-
-
 def is_socket_directory(mount: MountSpec) -> bool:
     """Return whether `mount` is a writable directory below /run, which is not data and is cleared on boot."""
     is_writable_bind = mount.kind is MountKind.BIND and not mount.read_only

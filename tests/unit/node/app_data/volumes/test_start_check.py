@@ -104,16 +104,18 @@ async def test_directory_that_no_service_writes_may_be_replaced_but_not_by_an_em
         await database.start()
 
 
-async def test_file_of_the_system_that_this_host_lacks_is_left_out_and_not_created(tmp_path):
+@pytest.mark.parametrize("name", ["app.sock", "app.socket"])
+@pytest.mark.parametrize("must_exist", [False, True])
+async def test_system_path_that_this_host_lacks_is_created_unless_it_must_exist(tmp_path, name, must_exist):
     database = await Database.started(tmp_path, "named")
-    missing, present = "/usr/share/zoneinfo/Nowhere/Town", "/etc/passwd"
-    system = tuple(replace(bind(path), target=path, read_only=True) for path in (missing, present))
-    spec = replace(database.spec, mounts=(*database.spec.mounts, *system))
+    missing = str(tmp_path / "run" / name)
+    mount = replace(bind(missing), target="/run/app", read_only=True, must_exist=must_exist)
+    spec = replace(database.spec, mounts=(*database.spec.mounts, mount))
 
     prepared = await database.mounts.prepare(database.cluster.copies("default/web")[-1], spec)
 
-    assert [mount.target for mount in prepared.mounts] == ["/data", present]
-    assert not (await inspect_path(missing)).exists
+    assert [mount.target for mount in prepared.mounts] == ["/data", "/run/app"]
+    assert (await inspect_path(missing)).exists is not must_exist
 
 
 async def test_replica_does_not_start_on_an_emptied_volume_whose_standby_has_the_files(tmp_path):
