@@ -27,6 +27,7 @@ from orca.model.secrets.references import fill_environment
 from orca.model.spec.service import RuntimeKind, ServiceSpec, WasmModule
 from orca.model.units import WallMs
 
+SIGKILL_EXIT_CODE: Final = 137
 DISPLACED: Final = "the service whose namespace it shares was restarted"
 """The `detail` of an exit that is no fault of the workload."""
 
@@ -95,6 +96,7 @@ class Instance(msgspec.Struct, frozen=True, kw_only=True):
 
     `exit_code` is set once it has exited; death by signal N gives 128 + N. `detail` is the runtime's explanation of the
     exit, such as "out of memory" or a trap message. `fence` is the workload's fencing token.
+    `is_stopped_by_docker` means that someone has ended its last run with `docker stop`.
     """
 
     allocation: AllocationId
@@ -105,6 +107,7 @@ class Instance(msgspec.Struct, frozen=True, kw_only=True):
     started_at_ms: WallMs | None = None
     exit_code: int | None = None
     is_oom_killed: bool = False
+    is_stopped_by_docker: bool = False
     detail: str = ""
     fence: LeaseEpoch | None = None
     slot: int = 0
@@ -122,6 +125,7 @@ class InstanceExited(msgspec.Struct, frozen=True, kw_only=True):
     allocation: AllocationId
     exit_code: int
     is_oom_killed: bool = False
+    is_stopped_by_docker: bool = False
     detail: str = ""
 
 

@@ -35,6 +35,7 @@ from node.services.deploy_warnings import removal_warnings
 from node.services.deploys.executor import Deploys
 from node.services.deploys.planner import CheckPorts
 from node.services.deploys.reach import Reach
+from node.services.docker_stops import restart_stopped
 from node.services.projects.rollback_plan import rollback_plan, service_rollback_plan
 from node.services.removal_plan import removal_plan
 from orca.errors import InvalidRequestError
@@ -109,7 +110,8 @@ class ServiceOperations:
     async def start(self, service: ServiceId, request: ChangeRequest, *, by: Author) -> ChangeReply:
         """Undo `stop`. Raises ConflictError while its data is lost."""
         warnings = await self._storage.prepare_start(service)
-        return _with_warnings(await self._simple(StartService, service, request, by), warnings)
+        reply = await self._simple(StartService, service, request, by)
+        return _with_warnings(await restart_stopped(self._replica, self._proposer, reply, by), warnings)
 
     async def accept_empty(self, service: ServiceId, request: ChangeRequest, *, by: Author) -> ChangeReply:
         """Give up the lost volumes of a service and start it."""

@@ -56,6 +56,7 @@ class ReplicaChanged(msgspec.Struct, frozen=True, kw_only=True):
     reason: str = ""
     restarts: int = 0
     progress: PrepareProgress | None = None
+    was_killed: bool = False
 
 
 class ServiceFailure(msgspec.Struct, frozen=True, kw_only=True):
@@ -380,4 +381,5 @@ def replica_change(replica: AllocationView) -> ReplicaChanged:
         reason=replica.reason,
         restarts=replica.restarts,
         progress=replica.progress,
+        was_killed=replica.was_killed,
     )

@@ -144,6 +144,8 @@ class Context(msgspec.Struct, frozen=True, kw_only=True):
     working_directory: str = "."
     failover: FailoverSpec | None = None
     updates: UpdateSetting | None = None
+    compose_project: str = ""
+    """The project's name as Docker Compose spells it."""
 
 
 class ReadService(msgspec.Struct, frozen=True, kw_only=True):

@@ -137,7 +137,9 @@ def read_sources(sources: Sequence[tuple[str, bytes | str]], context: Context, n
         asked = context.files.sources.asked
         reading.names = chosen = choose_names(documents, names, WatchedVariables(context.environment, asked), findings)
         environment = WatchedVariables({**context.environment, NAME_VARIABLE: chosen.compose}, asked)
-        context = msgspec.structs.replace(context, project=chosen.project, environment=environment)
+        context = msgspec.structs.replace(
+            context, project=chosen.project, compose_project=chosen.compose, environment=environment
+        )
         context.files.variables.update(environment.items())
         root = assemble(documents, context)
         reading.services = [] if root is None else read_compose_file(root, context)

@@ -1,5 +1,9 @@
 """Service files that the process and system tests deploy."""
 
+from msgspec.structs import replace
+
+from orca.model.spec.compose_labels import CONTAINER_NAME_LABEL, PROJECT_LABEL, SERVICE_LABEL, is_from_compose
+from orca.model.spec.service import ServiceSpec
 from tests.support.images import WEB_IMAGE
 
 HELLO_WAT = """(module
@@ -76,3 +80,12 @@ replicas = {replicas}
 def toml_text(text: str) -> str:
     """`text` as a TOML string."""
     return '"' + text.replace("\\", "\\\\").replace('"', '\\"').replace("\n", "\\n") + '"'
+
+
+def with_defaults_of_service_files(spec: ServiceSpec) -> ServiceSpec:
+    """Return a spec from a Compose file without Compose's labels, and with the init that a service file implies."""
+    if not is_from_compose(spec):
+        return spec
+    labels = {name: value for name, value in spec.labels.items() if name not in {PROJECT_LABEL, SERVICE_LABEL}}
+    labels.pop(CONTAINER_NAME_LABEL, None)
+    return replace(spec, labels=labels, source=replace(spec.source, init=True))

@@ -26,11 +26,17 @@ class Record:
     container: str
     networks: tuple[str, ...]
     labels: Mapping[str, str] = field(default_factory=dict)
+    name: str = ""
+    """Its name, if it has been listed or renamed."""
     is_displaced: bool = False
     is_running: bool = False
     is_removed: bool = False
     is_ending: bool = False
     is_oom_killed: bool = False
+    stop_signal: int | None = None
+    """The signal that `docker stop` sends, once the container has been inspected."""
+    is_stopped_by_docker: bool = False
+    """Whether someone else has had Docker send that signal to its last run, since the node last connected to Docker."""
     oom_report_at: float = -math.inf
     """When the last OOM kill of this run is, or was, reported as that of a child process."""
     workload: Workload | None = None

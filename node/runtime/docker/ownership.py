@@ -18,9 +18,12 @@ LABEL_PROJECT: Final = "orca.project"
 LABEL_FENCE: Final = "orca.fence"
 LABEL_NETWORK_DEFINITIONS: Final = "orca.network-definitions"
 LABEL_JOINS: Final = "orca.joins"
+LABEL_NAME: Final = "orca.name"
 LABEL_POST_START: Final = "orca.post-start"
 LABEL_PRE_STOP: Final = "orca.pre-stop"
-OPTIONAL_LABELS: Final = dict.fromkeys((LABEL_NETWORK_DEFINITIONS, LABEL_JOINS, LABEL_POST_START, LABEL_PRE_STOP), "")
+OPTIONAL_LABELS: Final = dict.fromkeys(
+    (LABEL_NETWORK_DEFINITIONS, LABEL_JOINS, LABEL_NAME, LABEL_POST_START, LABEL_PRE_STOP), ""
+)
 """Set on every container. It would otherwise inherit them from its image, which could then run a privileged hook."""
 
 

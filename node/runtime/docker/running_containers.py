@@ -11,6 +11,7 @@ from node.runtime.docker.network.networks import bridge_name
 from node.runtime.docker.ownership import LABEL_ALLOCATION, LABEL_NODE, LABEL_SERVICE
 from node.runtime.network_attachment_types import Neighbour, PublishedPort
 from orca.model.ids import NodeId, split_service_id
+from orca.model.spec.compose_labels import PROJECT_LABEL
 
 if TYPE_CHECKING:
     import docker
@@ -31,7 +32,7 @@ def publishers(client: docker.APIClient, port: int) -> list[Publisher]:
         labels = entry.get("Labels") or {}
         if any((bound.get("PublicPort"), bound["Type"]) == (port, "tcp") for bound in entry.get("Ports") or ()):
             name = entry["Names"][0].lstrip("/")
-            found.append(Publisher(name, labels.get(LABEL_SERVICE, ""), labels.get("com.docker.compose.project", "")))
+            found.append(Publisher(name, labels.get(LABEL_SERVICE, ""), labels.get(PROJECT_LABEL, "")))
     return found
 
 

@@ -28,6 +28,7 @@ from node.runtime.docker.container.leftover_processes import (
     kill_leftover_processes,
 )
 from node.runtime.docker.container.mount_space import read_mount_space
+from node.runtime.docker.container.names import ContainerNames
 from node.runtime.docker.container.own_files import OwnFiles
 from node.runtime.docker.container.sandbox import Sandbox
 from node.runtime.docker.container.static_addresses import StaticAddresses
@@ -44,6 +45,7 @@ from node.runtime.docker.engine.response_parser import (
     read_endpoints,
     read_instance,
     read_stats,
+    read_stop_signal,
     read_version,
 )
 from node.runtime.docker.engine.sdk_threads import SdkPool
@@ -60,7 +62,7 @@ from node.runtime.docker.network.listening_sockets import read_listeners
 from node.runtime.docker.network.networks import Networks
 from node.runtime.docker.network.request import resolver_body
 from node.runtime.docker.network.resolv_conf import ResolvConfFiles
-from node.runtime.docker.ownership import LABEL_ALLOCATION, LABEL_POST_START, LABEL_PRE_STOP, LABEL_SERVICE
+from node.runtime.docker.ownership import LABEL_ALLOCATION, LABEL_NAME, LABEL_POST_START, LABEL_PRE_STOP, LABEL_SERVICE
 from node.runtime.docker.running_containers import Publisher, neighbours, published_ports, publishers
 from node.runtime.docker.streams.attach import open_attachment
 from node.runtime.docker.streams.client_session import client_session
@@ -74,6 +76,7 @@ from node.runtime.docker.volume.volumes import EngineName, Volumes
 from node.runtime.image_identity import LocalImage
 from node.runtime.interface import (
     DISPLACED,
+    SIGKILL_EXIT_CODE,
     ExecRequest,
     ExecSession,
     Instance,
@@ -125,7 +128,6 @@ REMOVAL_TIMEOUT_S: Final = 30.0
 FOREIGN_ADDRESS_STOP_S: Final = 2.0
 FRESH_S: Final = 3.0
 """A container that was created ahead of its turn has its image and networks checked again only after this long."""
-SIGKILL_EXIT_CODE: Final = 137
 _VACANT: Final[Mapping[str, Attachment]] = MappingProxyType({})
 """The addresses of a container that is known to have stopped, until its next inspection."""
 
@@ -189,6 +191,7 @@ class DockerRuntime:
         self.images.progressed.subscribe(self._watch.note_activity)
         self._records: dict[AllocationId, Record] = {}
         self._creating: dict[AllocationId, None] = {}
+        self._container_names = ContainerNames(self.calls, self._records.values)
         self.neighbours = ContainerAddresses(cluster, self._records.values, self._networks.bridges)
         self._cluster_network: ClusterNetwork | None = None
         self._static: StaticAddresses | None = None
@@ -234,6 +237,7 @@ class DockerRuntime:
                     self._nursery = nursery
                     nursery.start_soon(lead)
                     nursery.start_soon(self._report_slow_start, report)
+                    nursery.start_soon(self._container_names.run)
                     pause_s = RECONNECT.first_s
                     while True:
                         was_up, lost = await self._follow_engine(nursery, publish, report)
@@ -318,6 +322,9 @@ class DockerRuntime:
                 entry.allocation, entry.container, entry.networks, entry.labels
             )
             record.is_running = entry.is_running
+            record.name = entry.name
+            # An engine that shuts down stops its containers in the same way, and those must start again.
+            record.is_stopped_by_docker = False
             record.notify()
 
     async def _take_event(self, event: EngineEvent, publish: Publish) -> None:
@@ -330,31 +337,44 @@ class DockerRuntime:
         match event.action:
             case "start":
                 record.is_running, record.is_oom_killed, record.is_displaced = True, False, False
+                record.is_stopped_by_docker = False
                 self._displace_guests(record)
                 publish(InstanceStarted(allocation=record.allocation))
+            case "kill":
+                # Docker also reports other signals in this way, such as that of a reload.
+                if event.signal == record.stop_signal and not record.is_ending:
+                    record.is_stopped_by_docker = True
             case "oom":
                 record.is_oom_killed = True
                 self._report_if_survived(record, publish)
             case "die" if record.is_running:  # a failed start also emits "die"; its caller got the error
-                record.is_running, record.oom_report_at = False, -math.inf
-                self._displace_guests(record)
-                is_oom_killed = await self._is_oom_killed(record, event.exit_code)
-                code, detail = event.exit_code, OUT_OF_MEMORY if is_oom_killed else ""
-                if record.is_displaced:
-                    code, detail = code or shared_namespaces.DISPLACED_EXIT_CODE, DISPLACED
-                publish(
-                    InstanceExited(
-                        allocation=record.allocation, exit_code=code, is_oom_killed=is_oom_killed, detail=detail
-                    )
-                )
+                publish(await self._take_exit(record, event.exit_code))
             case "destroy":
                 self._drop(record)
+                self._container_names.wake()
                 publish(InstanceRemoved(allocation=record.allocation))
                 assert self._nursery is not None, "events arrive only while the runtime is running"
                 self._nursery.start_soon(self._networks.remove_unused, record.networks)
             case _:
                 return
         record.notify()
+
+    async def _take_exit(self, record: Record, exit_code: int) -> InstanceExited:
+        """Record that the container has exited, and find out why."""
+        record.is_running, record.oom_report_at = False, -math.inf
+        self._displace_guests(record)
+        is_oom_killed = await self._is_oom_killed(record, exit_code)
+
+        detail = OUT_OF_MEMORY if is_oom_killed else ""
+        if record.is_displaced:
+            exit_code, detail = exit_code or shared_namespaces.DISPLACED_EXIT_CODE, DISPLACED
+        return InstanceExited(
+            allocation=record.allocation,
+            exit_code=exit_code,
+            is_oom_killed=is_oom_killed,
+            is_stopped_by_docker=record.is_stopped_by_docker,
+            detail=detail,
+        )
 
     def _report_if_survived(self, record: Record, publish: Publish) -> None:
         """Report an OOM kill unless the container dies of it. The engine does not say which process was killed."""
@@ -512,6 +532,7 @@ class DockerRuntime:
         async with self._networks.in_use(names):
             addresses = {} if self._static is None else await self._static.lease(workload, names)
             body = create_body(workload, names, volumes, has_init=self._has_init, addresses=addresses)
+            body["Labels"][LABEL_NAME] = self._container_names.choose(workload)
             if (pin := pin_of(workload.spec)).digest:
                 body["Image"] = await self.images.pinned_id(image_of(workload.spec), pin)
             shared_namespaces.join_owners(body, workload, self._records.values())
@@ -586,9 +607,11 @@ class DockerRuntime:
 
     async def _start(self, record: Record) -> None:
         record.is_ending, record.fresh_until = False, -math.inf
+        record.is_stopped_by_docker = False
         if self.keeper is not None:
             await self.keeper.before_start(record.allocation)
         self._oom_log.forget(record.container)
+        await self._container_names.claim(record)
         await self._vacate_addresses(record)
         if self._cluster_network is not None:
             await self._cluster_network.prepare_run()
@@ -755,8 +778,11 @@ class DockerRuntime:
         return self._read_instance(await self._inspect_record(allocation))
 
     def _read_instance(self, reply: dict[str, Any]) -> Instance:
-        """Convert an inspected container, adding an OOM kill that the engine has missed."""
+        """Convert an inspected container, adding what only the engine's events and the kernel's log show."""
         instance = read_instance(reply)
+        record = self._records.get(instance.allocation)
+        if record is not None and record.is_stopped_by_docker:
+            return msgspec.structs.replace(instance, is_stopped_by_docker=True)
         if instance.exit_code == SIGKILL_EXIT_CODE and self._oom_log.has_killed(reply["Id"]):
             return msgspec.structs.replace(instance, is_oom_killed=True, detail=OUT_OF_MEMORY)
         return instance
@@ -803,6 +829,7 @@ class DockerRuntime:
         """Return the container's ports at its bridge address; empty unless it is running."""
         reply = await self._inspect_record(allocation)
         record = self._require(allocation)
+        record.stop_signal = read_stop_signal(reply)
         addresses = read_addresses(reply)
         await self._adopt_addresses(record, [one.address for one in addresses.values()])
         record.addresses = addresses

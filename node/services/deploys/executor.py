@@ -14,6 +14,7 @@ from node.core.state.proposer import raise_if_rejected
 from node.services.deploys.plan import DeployPlan
 from node.services.deploys.planner import DeployPlanner
 from node.services.deploys.report import PlanReporter
+from node.services.docker_stops import restart_stopped
 from node.services.previews.data import RemotePlan
 from node.services.previews.preparation import PreparedDeploy
 from node.services.previews.status import preview_views
@@ -81,6 +82,7 @@ class Deploys:
         self._planner.reach.check(self._replica.state, plan.request.specs, deployer.projects)
         plan.check_consent(self._replica.state)
         reply = await self._commit(self._release(plan, by), request.rehearsal)
+        reply = await restart_stopped(self._replica, self._proposer, reply, by)
 
         # A new preview may have its data before the images have spread, and the client would not see that it is new.
         previews = preview_views(self._replica.state, {spec.project for spec in request.specs if not is_run(spec)})

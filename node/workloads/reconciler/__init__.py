@@ -19,6 +19,7 @@ Safety rules:
 - A replica is stopped only after the proxies have drained it.
 - A service is restarted whatever its exit code; a job completes on its first success. A service that may finish
   completes only if the engine confirms that nothing stopped it, so that a server comes back after a reboot.
+- A replica that `docker stop` has stopped stays so, until it is started, placed again, or the engine has reconnected.
 - An unavailable engine does not count as a failed attempt: the allocation waits for it.
 
 The machine does not poll: exits, removals and engine restarts arrive as events, and `deadline()` returns when the next

@@ -13,7 +13,7 @@ import msgspec
 import structlog
 import trio
 
-from node.runtime.interface import InstanceState, Runtime, Workload
+from node.runtime.interface import SIGKILL_EXIT_CODE, InstanceState, Runtime, Workload
 from node.workloads.reconciler.events_and_effects import (
     Action,
     ActionEnded,
@@ -59,6 +59,7 @@ class ActionResult(msgspec.Struct, frozen=True, kw_only=True):
     endpoints: tuple[Endpoint, ...] = ()
     has_ended: bool = False
     is_interrupted: bool = False
+    was_killed: bool = False
     final_error: str = ""
 
 
@@ -214,6 +215,7 @@ class ReconcilerDriver:
             endpoints=done.endpoints,
             has_ended=done.has_ended,
             is_interrupted=done.is_interrupted,
+            was_killed=done.was_killed,
         )
 
     # ----------------------------------------------------------------- actions
@@ -276,8 +278,12 @@ class ReconcilerDriver:
         return ActionResult()
 
     async def _stop(self, order: RunAction) -> ActionResult:
-        await self._runtimes[order.kind].stop(order.allocation, order.timeout_s)
-        return ActionResult()
+        runtime = self._runtimes[order.kind]
+        kills_at = trio.current_time() + order.timeout_s
+        await runtime.stop(order.allocation, order.timeout_s)
+        if not order.timeout_s or trio.current_time() < kills_at:
+            return ActionResult()
+        return ActionResult(was_killed=(await runtime.status(order.allocation)).exit_code == SIGKILL_EXIT_CODE)
 
     async def _remove(self, order: RunAction) -> ActionResult:
         await self._host.keep_log(order.kind, order.allocation)

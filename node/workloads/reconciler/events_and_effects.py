@@ -96,7 +96,8 @@ class ActionEnded(_Value, frozen=True):
     `is_unavailable`: the engine did not respond, so the outcome is unknown. `is_missing`: the instance does not exist.
     `has_ended`: the action succeeded, but the workload has already exited. `is_interrupted`: the exit that
     `EXPLAIN_EXIT` examined was caused from outside. `is_final`: the failed launch must not be retried.
-    `is_runtime_fault`: the error is the runtime's, and not from one of Orca's own checks.
+    `is_runtime_fault`: the error is the runtime's, and not from one of Orca's own checks. `was_killed`: the workload
+    has outlasted the timeout of `STOP`.
     """
 
     allocation: AllocationId
@@ -108,6 +109,7 @@ class ActionEnded(_Value, frozen=True):
     is_final: bool = False
     is_runtime_fault: bool = False
     is_interrupted: bool = False
+    was_killed: bool = False
     endpoints: tuple[Endpoint, ...] = ()
 
 

@@ -18,6 +18,7 @@ from orca.timing.backoff import Backoff
 from orca.timing.clock_rng_ids import Rng
 
 _UNHEALTHY_EXIT_CODE: Final = 1
+_DOCKER_STOP: Final = "stopped with `docker stop`; `orca start` or `docker start` starts it"
 _REMOVED: Final = "its instance was removed outside Orca"
 
 
@@ -40,6 +41,7 @@ class FailureHandler:
                 state=InstanceState.EXITED,
                 exit_code=exited.exit_code,
                 is_oom_killed=exited.is_oom_killed,
+                is_stopped_by_docker=exited.is_stopped_by_docker,
                 detail=exited.detail,
             )
         self._table.stop_probes(replica)
@@ -47,6 +49,9 @@ class FailureHandler:
             return
         if replica.is_suspended:  # it was meant to stop, perhaps under an earlier daemon
             replica.may_have_run = False
+            return
+        if replica.awaits_docker_start:
+            self._report_docker_stop(replica)
             return
         restart = replica.assignment.spec.restart
         replica.is_exit_unexplained = is_interrupted is None and depends_on_cause(restart, exited.exit_code)
@@ -82,6 +87,16 @@ class FailureHandler:
                 self.back_off(replica, why, EventKind.ALLOCATION_RESTARTING, severity=severity, is_oom=is_oom)
             case other:
                 assert_never(other)
+
+    def _report_docker_stop(self, replica: AllocationState) -> None:
+        """Leave the replica stopped, as Docker does: a backup tool may be copying its files."""
+        if replica.status is None or replica.status.is_stopped_by_docker:
+            return
+        replica.restart_reason = ""
+        self._table.report(
+            replica, phase=Phase.PENDING, is_ready=False, is_stopped_by_docker=True, reason=_DOCKER_STOP, endpoints=()
+        )
+        self._table.record_event(replica, EventKind.ALLOCATION_STOPPED, f"{replica.name} was {_DOCKER_STOP}")
 
     def on_removed(self, replica: AllocationState) -> None:
         """Handle an instance that was removed externally."""

@@ -48,7 +48,9 @@ from orca.config import ReconcilerConfig
 from orca.model.events import EventKind, Severity
 from orca.model.ids import AllocationId, NodeId
 from orca.model.replicas.allocation import AllocationStatus, Health, Phase
-from orca.model.spec.service import RestartPolicy, RuntimeKind, ServiceSpec
+from orca.model.replicas.failure_hints import describe_kill
+from orca.model.spec.compose_labels import is_from_compose
+from orca.model.spec.service import ContainerImage, RestartPolicy, RuntimeKind, ServiceSpec
 from orca.model.units import Instant, WallMs
 from orca.timing.clock_rng_ids import Rng
 
@@ -366,11 +368,14 @@ class Reconciler:
         else:
             # Its next start is judged like that of a new replica, whatever crashes it has had before.
             replica.deaths = 0
+            if replica.awaits_docker_start:
+                replica.may_have_run = False
             self._table.report(
                 replica,
                 phase=Phase.PENDING,
                 is_ready=False,
                 is_suspended=True,
+                is_stopped_by_docker=False,
                 reason=replica.wait_reason,
                 restarts=0,
                 endpoints=(),
@@ -451,7 +456,7 @@ class Reconciler:
         """Return whether a queued allocation still needs to start. It is queued again when that changes."""
         is_idle = replica.action is None and replica.next_try_at is None and not replica.is_unsure
         is_wanted = not replica.must_end and not replica.is_over and not replica.is_running
-        return is_idle and is_wanted and self._listings.is_known(replica.kind)
+        return is_idle and is_wanted and not replica.awaits_docker_start and self._listings.is_known(replica.kind)
 
     # --------------------------------------------------------------- action results
 
@@ -491,11 +496,21 @@ class Reconciler:
                 replica.is_drained = True
                 self._table.record_event(replica, EventKind.ALLOCATION_DRAINED, f"{replica.name} is drained")
             case Action.STOP:
+                if event.was_killed:
+                    self._report_kill(replica)
                 self._failures.on_stopped(replica)
             case Action.REMOVE:
                 replica.instance = None
             case _:
                 assert_never(event.action)
+
+    def _report_kill(self, replica: AllocationState) -> None:
+        """Name `init: true` for a replica that has outlasted its grace period. PID 1 ignores an unhandled signal."""
+        spec = None if replica.assignment is None else replica.assignment.spec
+        if spec is None or not is_from_compose(spec) or not isinstance(spec.source, ContainerImage) or spec.source.init:
+            return
+        self._table.report(replica, was_killed=True)
+        self._table.record_event(replica, EventKind.ALLOCATION_STOPPED, describe_kill(replica.name), Severity.WARNING)
 
     def _on_unavailable(self, replica: AllocationState, error: str) -> None:
         # The outcome is unknown, so it does not count as a failure; the next listing will show.
@@ -529,7 +544,7 @@ class Reconciler:
         replica.launched_at = self._table.now
         replica.is_drained = replica.is_exit_unexplained = replica.was_kept = False
         mark_running(replica, is_new_run=event.action is Action.LAUNCH)
-        self._table.report(replica, has_failed_to_start=False, is_displaced=False)
+        self._table.report(replica, has_failed_to_start=False, is_displaced=False, was_killed=False)
         if replica.early_exit or event.has_ended:
             # The exit may belong to this run or the previous one. Send no traffic until a listing confirms.
             replica.is_unsure = True

@@ -106,6 +106,13 @@ class AllocationState(msgspec.Struct, kw_only=True):
         return self.instance is not None and self.instance.state is InstanceState.EXITED
 
     @property
+    def awaits_docker_start(self) -> bool:
+        """Whether `docker stop` has stopped it. Its exit stays unhandled, so the restart policy does not apply yet."""
+        if self.instance is None or self.assignment is None or self.assignment.spec.is_job:
+            return False
+        return self.may_have_run and self.has_exited and self.instance.is_stopped_by_docker
+
+    @property
     def name(self) -> str:
         """The display name, such as `web.1`."""
         if self.assignment is None:
@@ -122,6 +129,7 @@ def exit_event_of(replica: AllocationState) -> InstanceExited:
         allocation=replica.id,
         exit_code=instance.exit_code or 0,
         is_oom_killed=instance.is_oom_killed,
+        is_stopped_by_docker=instance.is_stopped_by_docker,
         detail=instance.detail,
     )
 

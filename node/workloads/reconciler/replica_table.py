@@ -18,7 +18,7 @@ from node.workloads.reconciler.replica_state import AllocationState
 from node.workloads.reconciler.start_limiter import StartLimiter
 from orca.model.events import EventKind, Severity
 from orca.model.ids import AllocationId
-from orca.model.replicas.allocation import Endpoint
+from orca.model.replicas.allocation import Endpoint, Phase
 from orca.model.units import Instant, WallMs
 
 ORPHAN_STOP_TIMEOUT_S = 10.0
@@ -127,6 +127,8 @@ class ReplicaTable:
         changed = msgspec.structs.replace(replica.status, **changes)
         if changed.health is not None and (changed.is_ready or not replica.has_probes):
             changed = msgspec.structs.replace(changed, health=None)
+        if changed.is_stopped_by_docker and changed.phase is not Phase.PENDING:
+            changed = msgspec.structs.replace(changed, is_stopped_by_docker=False)
         if changed == replica.status and replica.status.version > 0:
             return
         moved = changed.phase is not replica.status.phase or changed.is_ready is not replica.status.is_ready

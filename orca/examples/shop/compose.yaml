@@ -4,6 +4,7 @@ name: shop
 x-service: &service
   image: busybox:stable
   entrypoint: ["/bin/busybox"]
+  init: true # BusyBox's servers do not handle SIGTERM
   restart: unless-stopped
   logging:
     driver: json-file

@@ -96,6 +96,8 @@ class AllocationStatus(msgspec.Struct, frozen=True, kw_only=True):
     `is_suspended` means that an update or a shutdown has stopped its instance, and will start that very instance again.
     `is_displaced` means that it waits to start again, because the service whose namespace it shares was restarted.
     `has_immovable_files` means that its data outside the volumes would not reach a successor on another node.
+    `is_stopped_by_docker` means that someone has stopped it with `docker stop`, so that it waits to be started.
+    `was_killed` means that it has no init, and that its stop signal has not ended it in time.
     """
 
     allocation: AllocationId
@@ -126,3 +128,5 @@ class AllocationStatus(msgspec.Struct, frozen=True, kw_only=True):
     is_suspended: bool = False
     is_displaced: bool = False
     has_immovable_files: bool = False
+    is_stopped_by_docker: bool = False
+    was_killed: bool = False

@@ -1,4 +1,4 @@
-"""Carry an error's hint inside the reason of a replica's status, which every release shows. No I/O."""
+"""Hints about a replica. That of an error travels inside its status's reason, which every release shows. No I/O."""
 
 from typing import Final
 
@@ -14,3 +14,11 @@ def split_hint(reason: str) -> tuple[str, str]:
     """Return the message and the hint of `reason`; the hint is empty if there is none."""
     message, _, hint = reason.partition(_SEPARATOR)
     return message, hint
+
+
+def describe_kill(name: str) -> str:
+    """Say that a replica of the Compose service `name` did not stop in time, and what to do."""
+    return (
+        f"{name} did not exit on its stop signal, and was killed; add `init: true` to the service, "
+        "or raise `stop_grace_period` if it needs more time"
+    )

@@ -7,6 +7,7 @@ import msgspec
 from msgspec.structs import replace
 
 from orca.model.ids import ProjectName, ServiceName
+from orca.model.spec.compose_labels import compose_project_of
 from orca.model.spec.container_options import NO_OPTIONS, ContainerOptions
 from orca.model.spec.network_options import (
     NO_NETWORK_OPTIONS,
@@ -93,7 +94,10 @@ def host_names(spec: ServiceSpec) -> tuple[str, ...]:
 def replica_names(spec: ServiceSpec, slot: int) -> tuple[str, ...]:
     """Return the names that Compose generates for a container, such as `shop-db-1` and the older `shop_db_1`."""
     spellings = (spec.name, *(one for one in spec.aliases if one.lower().replace("_", "-") == spec.name))
-    return tuple(mark.join((spec.project, name, str(slot + 1))) for name in spellings for mark in "-_")
+    projects = dict.fromkeys((spec.project, compose_project_of(spec)))
+    return tuple(
+        mark.join((project, name, str(slot + 1))) for project in projects for name in spellings for mark in "-_"
+    )
 
 
 def joined_namespaces(spec: ServiceSpec) -> dict[str, ServiceName]:

@@ -36,6 +36,7 @@ def read_container(
 ) -> tuple[ContainerImage, BuildSpec | None]:
     """Read the image, how to run it, and how to build it."""
     plain = read_options(section, context, origins, is_compose=True)
+    plain.setdefault("init", False)
     section.read("isolation", lambda item: item.choice({"default": True, "": True}), None)
     image, building = section.get("image"), section.get("build")
     if image is None and building is None:

@@ -5,10 +5,13 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from orca.model.spec.compose_labels import CONTAINER_NAME_LABEL, PROJECT_LABEL, SERVICE_LABEL
 from orca.model.spec.service import PortSpec, RouteSpec
 from orca.specs.compose.environment import read_env_file
 from orca.specs.compose.name_value_lists import read_labels
+from orca.specs.compose.top_level_declarations import ComposeService
 from orca.specs.compose.traefik import suggest_routes
+from orca.specs.container_option_readers import read_text
 from orca.specs.error_collector import shown
 from orca.specs.parse_tree import as_table
 from orca.specs.reader_types import Context
@@ -30,12 +33,12 @@ def read_service_labels(
             item.spend(steps=len(given) // 8)
             earlier = {name: value for name, (_, value) in given.items()}
             given |= {name: (item, value) for name, value in read_env_file(item, path, context, {}, earlier).items()}
-    for holder in (deploy, section):
-        if holder is not None and (labels := holder.get("labels")) is not None:
-            entries = _entries(labels)
-            given |= {name: (entries[name], value) for name, value in read_labels(labels).items()}
-            if holder is deploy and not entries.keys() <= set(_LABELS):
-                labels.ignore("these labels are set on the containers, whereas Compose ignores them")
+    if deploy is not None and (labels := deploy.get("labels")) is not None:
+        of_service = _with_items(labels)
+        given |= {name: entry for name, entry in of_service.items() if name.startswith("orca.")}
+        if not all(name.startswith("orca.") for name in of_service):
+            labels.ignore("as in Compose, they are not set on the containers; move them to the service's `labels`")
+    given |= section.read("labels", _with_items, {})
     for name, (item, value) in given.items():
         if name in _LABELS:
             orders[name] = (item, value)
@@ -51,11 +54,21 @@ def read_service_labels(
     return found, orders
 
 
-def _entries(item: Item) -> dict[str, Item]:
-    """Return the items of a table or a list of labels by name."""
-    if item.is_table:
-        return dict(item.entries())
-    return {str(entry.node.value).partition("=")[0]: entry for entry in item.items()}
+def identifying_labels(section: Section, service: ComposeService, context: Context) -> dict[str, str]:
+    """Return the labels with the names that Compose would give the service and its container."""
+    labels = {PROJECT_LABEL: context.compose_project or service.project, SERVICE_LABEL: service.raw_name}
+    if container_name := section.read("container_name", read_text, ""):
+        labels[CONTAINER_NAME_LABEL] = container_name
+    return labels
+
+
+def _with_items(labels: Item) -> dict[str, tuple[Item, str]]:
+    """Read a table or a list of labels. Return each one's item and value, by name."""
+    if labels.is_table:
+        items = dict(labels.entries())
+    else:
+        items = {str(entry.node.value).partition("=")[0]: entry for entry in labels.items()}
+    return {name: (items[name], value) for name, value in read_labels(labels).items()}
 
 
 def read_routes(

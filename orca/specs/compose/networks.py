@@ -155,11 +155,11 @@ def _names(aliases: list[str], section: Section, service: ComposeService, origin
     names = dict.fromkeys(aliases)
     if service.raw_name != service.name:
         names[service.raw_name] = None
-    if (item := section.get("container_name")) is not None and (name := read_text(item)) is not None:
-        item.ignore("other services can resolve each such name, but the containers themselves are named by Orca")
-        if name != service.name and name not in names:
-            origins[f"aliases[{len(names)}]"] = item
-            names[name] = None
+    item = section.get("container_name")
+    name = None if item is None else read_text(item)
+    if item is not None and name is not None and name != service.name and name not in names:
+        origins[f"aliases[{len(names)}]"] = item
+        names[name] = None
     return tuple(names)
 
 

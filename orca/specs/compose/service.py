@@ -18,7 +18,7 @@ from orca.specs.compose.key_support import (
     SERVICE_KEYS,
     SERVICE_UNSUPPORTED,
 )
-from orca.specs.compose.labels import read_routes, read_service_labels
+from orca.specs.compose.labels import identifying_labels, read_routes, read_service_labels
 from orca.specs.compose.networks import with_networks
 from orca.specs.compose.placement import read_placement
 from orca.specs.compose.platform import with_platform
@@ -84,10 +84,14 @@ def read_service(service: ComposeService, context: Context) -> ReadService:
         updates=context.updates,
     )
     if module is None:
+        spec = replace(spec, labels=labels | identifying_labels(section, service, context))
         spec = with_nested_options(spec, section, resources, origins)
         spec, build = with_platform(spec, build, section)
     if block is not None:
         spec = with_block(spec, block, service, context, origins)
+    if spec.postgres is not None and module is None and not section.has("init"):
+        # The first process is then Orca's script, which leaves it to an init to reap orphans.
+        spec = replace(spec, source=replace(spec.source, init=True))
     spec = with_networks(spec, section, service, origins)
     spec = with_lifecycle(spec, section, deploy, service, from_labels, origins, block=block)
     if block is not None:

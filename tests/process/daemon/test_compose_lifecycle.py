@@ -66,9 +66,11 @@ def test_one_shots_run_once_and_servers_come_back(node):
     (server,), (slow,) = node.containers(service="once/server"), node.containers(service="once/slow")
 
     docker("stop", server)  # exits with 0
-    wait_for(node, "once/server", is_ready=True, restarts=1, exit_code=0)
+    wait_for(node, "once/server", phase="pending", restarts=0)
+    docker("start", server)
+    wait_for(node, "once/server", is_ready=True, restarts=0)
     docker("kill", server)
-    wait_for(node, "once/server", is_ready=True, restarts=2, exit_code=137)
+    wait_for(node, "once/server", is_ready=True, restarts=1, exit_code=137)
 
     node.kill()
     node.file("out/go", "")

@@ -14,6 +14,7 @@ from orca.model.alerts.views import AlertRule
 from orca.specs.compose import build, key_support, networks, project, volumes
 from orca.specs.text_loader import load_text
 from orca.specs.typed_cursor import KEY_ALIASES, Section
+from tests.unit.docs import compose_differences
 from tests.unit.docs.pages import DOCS, cells, code_spans, key_rows, section
 
 SERVICE_ROWS = key_rows("service-toml.md")
@@ -163,6 +164,12 @@ def test_compose_page_lists_every_key_with_its_handling(heading, supported, igno
     listed = {key: row[1] for row in table_rows("compose.md", heading) for key in code_spans(row[0])}
     handled = (("Supported", supported), ("Ignored", ignored), ("Rejected", rejected))
     assert listed == {key: word for word, keys in handled for key in keys}
+
+
+def test_compose_page_has_the_short_list_of_differences():
+    text = compose_differences.PAGE.read_text()
+    assert text == compose_differences.render(text), f"run {compose_differences.REGENERATE}"
+    assert len(compose_differences.DIFFERENCES) <= 12
 
 
 def test_alerts_page_lists_every_rule():

@@ -12,6 +12,7 @@ from orca.errors import InvalidSpecError
 from orca.specs.compose.x_orca import BLOCK_KEYS, COMPOSE_WORDS
 from orca.specs.service_file import SERVICE_KEYS
 from orca.specs.text_loader import load_text
+from tests.support.service_files import with_defaults_of_service_files
 from tests.unit.docs.pages import DOCS, PAGES, ROOT, blocks, code_spans, section
 from tests.unit.docs.test_references import inline, load, service_with
 from tests.unit.docs.x_orca_schema import FILE, REGENERATE, ROWS, schema
@@ -53,7 +54,7 @@ def test_value_of_a_service_file_means_the_same_in_the_block_and_passes_the_sche
             found = replace(found, readiness=expected.readiness)
         if "healthcheck" not in block:
             found = replace(found, healthcheck=None)
-        assert found == expected, value
+        assert with_defaults_of_service_files(found) == expected, value
 
 
 def test_examples_pass_the_schema():

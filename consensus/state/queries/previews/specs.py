@@ -14,6 +14,7 @@ from consensus.state.records.previews import PreviewRecord
 from orca.model.failover.settings import FailoverSpec
 from orca.model.ids import ProjectName
 from orca.model.previews import Allowance
+from orca.model.spec.compose_labels import with_own_names
 from orca.model.spec.connectivity import definition_of, network_of, options_of, with_network, with_options
 from orca.model.spec.ingress import why_not_public
 from orca.model.spec.job_derivation import is_run
@@ -32,7 +33,7 @@ def confined(spec: ServiceSpec, preview: PreviewRecord, volume_names: Mapping[st
     is_open = Allowance.OUTGOING in preview.allows
     mounts = (_own_mount(mount, preview, volume_names or {}) for mount in spec.mounts)
     spec = replace(
-        _with_own_addresses(spec),
+        _with_own_addresses(with_own_names(spec)),
         mounts=tuple(filter(None, mounts)),
         failover=None if preview.pool_node is None or is_run(spec) else _HISTORY,
         postgres=None,

@@ -35,7 +35,9 @@ from orca.errors import InvalidRequestError
 from orca.model.ids import ClusterId, NodeId
 from orca.model.sources.bundle_labels import with_bundle_labels
 from orca.model.sources.sent_files import with_files_labels
+from orca.model.spec.compose_labels import container_labels, is_from_compose
 from orca.model.spec.connectivity import SERVICE_PREFIX, definition_of, network_of
+from orca.model.spec.job_derivation import is_run
 from orca.model.spec.service import ContainerImage, ServiceSpec
 
 _TAGGED: Final = re.compile(r":[^/]+$")
@@ -58,7 +60,7 @@ def split_image(image: str) -> tuple[str, str]:
 
 
 def container_name(workload: Workload) -> str:
-    """Return the display name, with replicas numbered from 1. It is never used for identification."""
+    """Return the name under which a container is created, with replicas numbered from 1."""
     return f"orca-{workload.spec.project}-{workload.spec.name}-{workload.slot + 1}-{workload.allocation}"
 
 
@@ -107,6 +109,8 @@ def create_body(
     body: dict[str, Any] = {
         "Image": normalised_image(source.image),
         "Env": [f"{key}={value}" for key, value in workload.environment.items()],
+        "AttachStdout": True,
+        "AttachStderr": True,
         "Labels": _labels(workload, networks),
         "ExposedPorts": {f"{port.port}/{port.protocol.value}": {} for port in spec.ports},
         # The image's HEALTHCHECK would cost an exec per check; the node runs its own probes.
@@ -140,7 +144,7 @@ def _labels(workload: Workload, networks: tuple[str, ...]) -> dict[str, str]:
     require_user_labels(spec.labels)
     definitions = [definition_of(spec, network) for network in docker_networks(spec).values()]
     return {
-        **spec.labels,
+        **container_labels(spec, workload.slot, is_one_off=is_run(spec)),
         **OPTIONAL_LABELS,
         LABEL_CLUSTER: str(workload.cluster),
         LABEL_NODE: str(workload.node),
@@ -156,6 +160,11 @@ def _labels(workload: Workload, networks: tuple[str, ...]) -> dict[str, str]:
         **({LABEL_NETWORK_DEFINITIONS: msgspec.json.encode(definitions).decode()} if spec.network else {}),
         **({} if workload.fence is None else {LABEL_FENCE: str(workload.fence)}),
     }
+
+
+def has_chosen_init(spec: ServiceSpec) -> bool:
+    """Return whether the spec's init is what its file says, and not a default that gives way where it would do harm."""
+    return is_from_compose(spec) and spec.postgres is None
 
 
 def _init_can_signal(source: ContainerImage) -> bool:
@@ -194,13 +203,15 @@ def _host_config(
         "CapDrop": list(source.cap_drop),
         "Ulimits": [{"Name": limit.name, "Soft": limit.soft, "Hard": limit.hard} for limit in source.ulimits],
         "ExtraHosts": list(source.extra_hosts),
-        "Init": source.init and has_init and _init_can_signal(source),
+        "Init": source.init and has_init and (has_chosen_init(spec) or _init_can_signal(source)),
     }
     if resources.cpu_milli is not None:
         config["NanoCpus"] = int(resources.cpu_milli) * 1_000_000
     if resources.memory_bytes is not None:
-        # Without a swap limit, the engine would allow the same amount again in swap.
-        config["Memory"] = config["MemorySwap"] = int(resources.memory_bytes)
+        config["Memory"] = int(resources.memory_bytes)
+        if not is_from_compose(spec):
+            # Without a swap limit, the engine allows the same amount again in swap.
+            config["MemorySwap"] = config["Memory"]
     if resources.pids_max is not None:
         config["PidsLimit"] = resources.pids_max
     if workload.gpus:

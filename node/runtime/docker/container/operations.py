@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
-from node.runtime.docker.container.create_request import container_name, instance_filter
+from node.runtime.docker.container.create_request import container_name, has_chosen_init, instance_filter
 from node.runtime.docker.network.networks import ensure_network
 from node.runtime.docker.ownership import (
     LABEL_ALLOCATION,
@@ -43,7 +43,7 @@ def create(
     """
     import docker.errors
 
-    if body["HostConfig"]["Init"] and _has_own_init(client, body):
+    if body["HostConfig"]["Init"] and not has_chosen_init(workload.spec) and _has_own_init(client, body):
         body["HostConfig"]["Init"] = False
     try:
         made = _post(client, body, container_name(workload))

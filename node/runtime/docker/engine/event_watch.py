@@ -23,7 +23,7 @@ LATENCY_MARGIN: Final = 4
 
 CONNECT_TIMEOUT_S: Final = 4.5
 SYNC_TIMEOUT_S: Final = 30.0
-ACTIONS: Final = ("create", "start", "die", "oom", "destroy", "died", "remove")
+ACTIONS: Final = ("create", "start", "die", "kill", "oom", "destroy", "died", "remove")
 """The last two are what Podman calls `die` and `destroy` in a filter."""
 
 

@@ -5,6 +5,8 @@ and "ImageBuild".
 """
 
 import datetime
+import re
+import signal
 from functools import lru_cache
 from typing import Any, Final
 
@@ -63,6 +65,7 @@ class ListedContainer(msgspec.Struct, frozen=True, kw_only=True):
     is_running: bool
     networks: tuple[str, ...]
     labels: dict[str, str] = {}
+    name: str = ""
 
 
 class EngineEvent(msgspec.Struct, frozen=True, kw_only=True):
@@ -73,6 +76,7 @@ class EngineEvent(msgspec.Struct, frozen=True, kw_only=True):
     allocation: AllocationId
     networks: tuple[str, ...] = ()
     exit_code: int = 0
+    signal: int = 0
     labels: dict[str, str] = {}
 
 
@@ -128,6 +132,8 @@ def read_listing(reply: list[dict[str, Any]]) -> tuple[ListedContainer, ...]:
             is_running=entry.get("State") in _RUNNING,
             networks=_split(entry["Labels"].get(LABEL_NETWORKS, "")),
             labels=entry["Labels"],
+            # The other names are links, as in /app/db.
+            name=min(entry.get("Names") or [""], key=lambda name: name.count("/")).removeprefix("/"),
         )
         for entry in reply
         if LABEL_ALLOCATION in (entry.get("Labels") or {})
@@ -194,14 +200,25 @@ def read_event(reply: dict[str, Any]) -> EngineEvent | None:
         return None
     action = str(reply.get("Action", ""))
     code = str(attributes.get("exitCode", "0"))
+    number = str(attributes.get("signal", "0"))
     return EngineEvent(
         action="destroy" if action == "remove" else action,  # Podman's name for it
         container=str(actor.get("ID", "")),
         allocation=AllocationId(attributes[LABEL_ALLOCATION]),
         networks=_split(attributes.get(LABEL_NETWORKS, "")),
         exit_code=int(code) if code.isdigit() else 0,
+        signal=int(number) if number.isdecimal() else 0,
         labels=attributes,
     )
+
+
+def read_stop_signal(reply: dict[str, Any]) -> int:
+    """Return the number of the signal that `docker stop` sends to an inspected container; 0 if it is unknown."""
+    text = (reply["Config"].get("StopSignal") or "TERM").upper().removeprefix("SIG")
+    if text.isdecimal():
+        return int(text)
+    name, *offset = re.split(r"(?=[+-])", text)  # as in RTMIN+3
+    return getattr(signal, f"SIG{name}", 0) + sum(map(int, offset))
 
 
 def read_stats(allocation: AllocationId, at_ms: WallMs, reply: dict[str, Any]) -> InstanceStats:

@@ -19,6 +19,7 @@ from node.runtime.docker.engine.response_parser import (
     read_event,
     read_instance,
     read_stats,
+    read_stop_signal,
     read_version,
     time_ns,
 )
@@ -301,3 +302,10 @@ def test_engine_error_frame_is_distinguished_from_a_corrupt_stream():
 def test_init_is_left_out_where_it_could_not_pass_on_the_stop_signal(added, has_init):
     spec = ServiceSpec(name="db", source=ContainerImage(image="redis", cap_drop=("ALL",), cap_add=added))
     assert create_body(workload(spec), networks_of(spec), has_init=True)["HostConfig"]["Init"] is has_init
+
+
+@pytest.mark.parametrize(
+    ("text", "number"), [(None, 15), ("SIGQUIT", 3), ("int", 2), ("10", 10), ("SIGRTMIN+3", 37), ("RTMAX-1", 63)]
+)
+def test_stop_signal_is_read_as_a_number(text, number):
+    assert read_stop_signal({"Config": {"StopSignal": text}}) == number

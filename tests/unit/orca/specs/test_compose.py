@@ -268,7 +268,7 @@ def test_rollout_limits_and_placement_of_deploy_are_used() -> None:
         constraints=("node.labels.rack != r1",),
         copies_per_node_max=2,
     )
-    assert spec.labels == {"a": "b"}
+    assert "a" not in spec.labels
 
 
 def test_labels_give_a_route_and_a_health_path() -> None:
@@ -276,7 +276,7 @@ def test_labels_give_a_route_and_a_health_path() -> None:
     assert spec.routes == (RouteSpec(domain="a.test", path="/x"),)
     assert spec.readiness is not None
     assert spec.readiness.check == HttpCheck(path="/ok")
-    assert spec.labels == {"keep": "me"}
+    assert spec.labels == {"keep": "me", "com.docker.compose.project": "default", "com.docker.compose.service": "web"}
 
 
 def test_service_that_others_wait_to_complete_is_a_job() -> None:
@@ -314,7 +314,6 @@ def test_harmless_keys_are_ignored_one_by_one_with_their_line() -> None:
     loaded = _load('version: "3.9"\n' + _indented(body))
     assert [(found.line, found.key) for found in loaded.ignored] == [
         (1, "version"),
-        (5, "services.web.container_name"),
         (6, "services.web.attach"),
         (7, "services.web.logging"),
         (8, "services.web.cpu_count"),

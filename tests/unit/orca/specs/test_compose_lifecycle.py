@@ -9,6 +9,7 @@ from orca.model.spec.job_derivation import job_of
 from orca.model.spec.service import RestartPolicy, RestartSpec, template_hash, without_lifecycle_options
 from orca.specs.service_validation import find_limit_faults
 from orca.specs.text_loader import load_text
+from tests.support.service_files import with_defaults_of_service_files
 
 ALWAYS, ON_FAILURE, NEVER = RestartPolicy.ALWAYS, RestartPolicy.ON_FAILURE, RestartPolicy.NEVER
 
@@ -124,5 +125,5 @@ def test_dependencies_keep_required_and_restart():
     ],
 )
 def test_file_has_the_template_that_it_had_in_the_first_release(keys, released):
-    """Otherwise the first deploy after an upgrade would replace its containers."""
-    assert template_hash(web(keys)) == released
+    """Otherwise a stored spec would no longer match its containers. Releases before 0.8.0 gave it these defaults."""
+    assert template_hash(with_defaults_of_service_files(web(keys))) == released

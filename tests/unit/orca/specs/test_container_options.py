@@ -13,6 +13,7 @@ from orca.model.spec.service import ServiceSpec
 from orca.specs.container_options import OPTIONS
 from orca.specs.project_validation import check_services
 from orca.specs.text_loader import load_text
+from tests.support.service_files import with_defaults_of_service_files
 
 FILES = {"profile.json": b'{\n "defaultAction": "SCMP_ACT_ALLOW"\n}', "broken.json": b"{"}
 SUBNET = "networks: {n: {ipam: {config: [{subnet: 10.9.0.0/24}]}}}"
@@ -55,7 +56,8 @@ def test_both_formats_give_the_same_spec(compose, toml):
     text = (
         f'project = "shop"\n[[service]]\nname = "my-db"\nimage = "db"\n[[service]]\nname = "web"\nimage = "web"\n{toml}'
     )
-    left, right = load(compose), load_text(text, filename="service.toml").specs[1]
+    left = with_defaults_of_service_files(load(compose))
+    right = load_text(text, filename="service.toml").specs[1]
     for field in ("source", "resources", "networks", "network", "depends_on", "placement"):
         assert getattr(left, field) == getattr(right, field)
     assert msgspec.json.decode(msgspec.json.encode(left), type=ServiceSpec) == left

@@ -82,6 +82,7 @@ class Thing:
     exit_code: int | None = None
     run: int = 0
     fence: LeaseEpoch | None = None
+    is_stopped_by_docker: bool = False
 
 
 @dataclass
@@ -192,6 +193,7 @@ class World:
                 exit_code=thing.exit_code,
                 started_at_ms=WallMs(thing.run) if thing.run else None,
                 fence=thing.fence,
+                is_stopped_by_docker=thing.is_stopped_by_docker,
             )
             for name, thing in self.things.items()
         )
@@ -212,13 +214,15 @@ class World:
         if thing.state is not InstanceState.RUNNING:
             self.runs += 1
             thing.state, thing.exit_code, thing.run = InstanceState.RUNNING, None, self.runs
+            thing.is_stopped_by_docker = False
             self.words.append(InstanceStarted(allocation=name))
 
-    def exit(self, name: AllocationId, exit_code: int) -> None:
+    def exit(self, name: AllocationId, exit_code: int, *, by_docker_stop: bool = False) -> None:
         thing = self.things[name]
         if thing.state is InstanceState.RUNNING:
             thing.state, thing.exit_code = InstanceState.EXITED, exit_code
-            self.words.append(InstanceExited(allocation=name, exit_code=exit_code))
+            thing.is_stopped_by_docker = by_docker_stop
+            self.words.append(InstanceExited(allocation=name, exit_code=exit_code, is_stopped_by_docker=by_docker_stop))
 
     def remove(self, name: AllocationId) -> None:
         if name in self.things:
@@ -242,6 +246,8 @@ class World:
 
     def come_up(self) -> None:
         self.is_up = True
+        for thing in self.things.values():
+            thing.is_stopped_by_docker = False
         self._state("")
 
     def _state(self, reason: str) -> None:

@@ -35,7 +35,7 @@ def load(directory, setting):
         ("volumes: [{type: tmpfs, target: /t, tmpfs: {size: 0}}]", "tmpfs: /t", ""),
         ("environment: ['', A=1], labels: ['']", "environment: [A=1]", ""),
         ("labels: {since: 2020-02-03}", "labels: [since=2020-02-03]", "date keeps its spelling"),
-        ("deploy: {labels: [a=b]}", "labels: [a=b]", "Compose ignores them"),
+        ("deploy: {labels: [a=b, orca.path=/a]}, expose: [80]", "labels: [orca.path=/a], expose: [80]", "not set"),
         ("deploy: {placement: {constraints: [node.role == manager]}}", "", "no Swarm roles"),
         ("stop_signal: sigint, tty: y, restart: none", "stop_signal: SIGINT, tty: true, restart: 'no'", ""),
         ("mem_limit: 0.3g, cpus: .5", "mem_limit: 322122547, cpus: 0.5", ""),
