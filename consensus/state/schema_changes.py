@@ -63,6 +63,7 @@ class SchemaChange:
     AUTOMATIC_HTTPS: Final = 9  # every node serves the public certificate that a new domain gets without a setting
     DATA_PATHS: Final = 9  # a well-known server gets a volume, into which every node moves its data
     LOG_SECRETS: Final = 9  # every member finds secrets in the logs of a worker
+    STOP_ORDER: Final = 9  # a removed service keeps its address and its dependencies until its replicas have stopped
     BUNDLE_LABELS: Final = 9  # every node watches the single writable files of its replicas, and reports a write
     RESERVATIONS: Final = 9  # a replica may reserve less than its limits
     KEPT_CONTAINERS: Final = 9  # a service records its stopped containers, and every node keeps them

@@ -19,7 +19,8 @@ from node.agent.host_address import HostAddress
 from node.agent.host_check.driver import HostCheck
 from node.agent.node_info import announce, api_url, own_facts
 from node.agent.oom_protection import protect_daemon
-from node.agent.shutdown import drain_node, stop_when_left, will_containers_stop
+from node.agent.shutdown import DEPENDANTS_S_MAX, drain_node, stop_when_left, will_containers_stop
+from node.agent.systemd_notify import notifier
 from node.agent.uninstall import uninstall_report
 from node.alerts.event_retention import RetainedEvents
 from node.alerts.local_model.driver import LocalModel
@@ -255,6 +256,8 @@ class Agent:
             await Handover(context, cluster, self._ingress).run()
         await drain_node(cluster.local_node, self._ingress, self._proxy, is_reachable=not self._address.problem())
         if is_host_stopping:  # only now have the replicas had their last request
+            notifier().stopping_replicas(DEPENDANTS_S_MAX)
+            await self._workloads.stop_dependants(DEPENDANTS_S_MAX)
             await self._workloads.send_files_ahead(staying_nodes(context.identity.node, context.observed.nodes))
 
     async def _clean_up_host(self) -> None:

@@ -20,6 +20,8 @@ from orca.host.child_processes import run_program
 _log = structlog.get_logger("orca.node")
 LEFT_LINGER_S: Final = 0.5
 """Time to respond to the leave request."""
+DEPENDANTS_S_MAX: Final = 300.0
+"""How long a shutdown of the host waits for the replicas that depend on others."""
 _SYSTEMD_RESPONSE_S: Final = 3.0
 _NOLOGIN: Final = Path("/run/nologin")
 _STAYING_UP: Final = frozenset({"initializing", "starting", "running", "degraded", "maintenance"})

@@ -49,6 +49,10 @@ class SystemdNotifier:
         """Report a shutdown that first drains clients for up to `drain_s`."""
         self.status("Stopping; containers keep running", "STOPPING=1", _more_time(drain_s))
 
+    def stopping_replicas(self, limit_s: float) -> None:
+        """Report that a shutdown of the host waits up to `limit_s` for replicas."""
+        self.status("Stopping the replicas that depend on others", _more_time(limit_s))
+
     def failed(self, error: BaseException) -> None:
         """Report the reason why the daemon exits."""
         while isinstance(error, BaseExceptionGroup):

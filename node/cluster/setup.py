@@ -1,5 +1,6 @@
 """Build and connect gossip, the mesh, Raft, PKI and secrets: the services that all other features use."""
 
+from contextlib import AbstractAsyncContextManager
 from collections.abc import Callable, Mapping
 from contextlib import AbstractAsyncContextManager, suppress
 from functools import partial
@@ -151,6 +152,10 @@ class ClusterServices:
     def has_left(self) -> bool:
         """Whether `orca leave` has succeeded on this node."""
         return self._trust_service.has_left
+
+    def surround_leaving(self, leaving: Callable[[float], AbstractAsyncContextManager[None]]) -> None:
+        """Have `orca leave` remove this node within `leaving`, which gets the seconds that it may take first."""
+        self._trust_service.leaving = leaving
 
     def feature(self) -> Feature:
         """Return the routes, mesh handlers and tasks."""

@@ -31,15 +31,21 @@ def ready_backends(
     own: NodeId,
     alive: Mapping[NodeId, NodeFacts],
     presumed: Container[AllocationId] = (),
+    *,
+    stopping: Container[AllocationId] = (),
 ) -> tuple[Backend, ...]:
-    """Return the ready or `presumed` ready replicas; those on unresponsive nodes only if there are no others."""
+    """Return the ready or `presumed` ready replicas; those on unresponsive nodes only if there are no others.
+
+    Of the replicas that must stop, only those in `stopping` count.
+    """
     heard: list[Backend] = []
     silent: list[Backend] = []
     home = zone_of(state, alive, own)
     for allocation in state.allocation_table.of_service(record.id).values():
         status = statuses.get(allocation.id)
         is_ready = allocation.id in presumed or (status is not None and status.is_ready)
-        if allocation.desired is not DesiredStatus.RUNNING or not is_ready or not takes_traffic(state, allocation):
+        is_wanted = allocation.desired is DesiredStatus.RUNNING or allocation.id in stopping
+        if not is_wanted or not is_ready or not takes_traffic(state, allocation):
             continue
         is_own = allocation.node == own
         is_near = home != "" and zone_of(state, alive, allocation.node) == home

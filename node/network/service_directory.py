@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.queries.previews.status import is_withheld
 from consensus.state.queries.replicated_data.lookup import group_of_service
+from consensus.state.queries.services.stop_order import ending_services, stops_in_order
 from node.core.network.zones import zone_of
 from node.core.state.observed_state import ObservedTable
 from node.network.address_leases import AddressLeases
@@ -68,6 +69,7 @@ class Directory:
         self._local = LocalAddresses(self._leases, {})
         self._remote = RemoteAddresses({})
         self._serving: frozenset[AllocationId] = frozenset()
+        self._with_ending: tuple[object, int, Mapping[ServiceId, ServiceRecord]] = (None, 0, {})
 
     def inherit(self, inherited: Inherited) -> None:
         """Continue from the previous daemon's state."""
@@ -95,6 +97,17 @@ class Directory:
         """The address of this node's DNS server and relay."""
         return self._book.node
 
+    def services(self) -> Mapping[ServiceId, ServiceRecord]:
+        """Return the services, with the removed ones whose replicas may still call each other while they stop."""
+        state = self._state()
+        if not state.removed:
+            return state.services
+        table, revision, services = self._with_ending
+        if table is not state.services or revision != state.revision:
+            services = {**state.services, **ending_services(state)}
+            self._with_ending = (state.services, state.revision, services)
+        return services
+
     def spec_of(self, allocation: AllocationId | None) -> ServiceSpec | None:
         """Return the spec that an allocation's service has now."""
         record = None if allocation is None else self.service_of(allocation)
@@ -102,11 +115,11 @@ class Directory:
 
     def address_of(self, record: ServiceRecord) -> IPv4Address:
         """Return the virtual address of a service."""
-        return self._book.address_of(self._state().services, record)
+        return self._book.address_of(self.services(), record)
 
     def service_at(self, address: IPv4Address) -> ServiceRecord | None:
         """Return the service at a virtual address."""
-        return self._book.service_at(self._state().services, address)
+        return self._book.service_at(self.services(), address)
 
     def may_call(self, caller: AllocationId | None, record: ServiceRecord) -> bool:
         """Return whether the service of allocation `caller` shares a network with `record`."""
@@ -162,7 +175,7 @@ class Directory:
         for bridge, network in bridges.items():
             by_network.setdefault(network, []).append(bridge)
         routes, starting, serving = [], [], set[AllocationId]()
-        for name, record in sorted(state.services.items()):
+        for name, record in sorted(self.services().items()):
             spec = record.spec
             shared = [bridge for one in spec.networks for bridge in by_network.get(network_id(spec, one), ())]
             if not (shared or name in own):
@@ -182,7 +195,7 @@ class Directory:
             starting=tuple(starting),
             multihomed=tuple(client for client in clients if len(client.attachments) > 1),
             isolated=tuple(filter(self._is_isolated, clients)),
-            reservations=self._book.reservations(state.services),
+            reservations=self._book.reservations(self.services()),
             bridges=frozenset(bridges),
             subnets=() if node is None else node.subnets,
             tunnel_address="" if node is None else str(tunnel_address(node)),
@@ -200,7 +213,7 @@ class Directory:
     def hold_of_call(self, caller: AllocationId | None, service: ServiceId) -> WriteHold | None:
         """Return the ownership that must confirm the replies of `service` to `caller`; None if they are not held."""
         state = self._state()
-        record = state.services.get(service)
+        record = self.services().get(service)
         if record is None or not holds_replies(record.spec) or replicates_itself(record.spec):
             return None
         calling = self.spec_of(caller)
@@ -321,7 +334,7 @@ class Directory:
     def service_of(self, allocation: AllocationId) -> ServiceRecord | None:
         """Return the service of an allocation."""
         placed = self._state().allocations.get(allocation)
-        return None if placed is None else self._state().services.get(placed.service)
+        return None if placed is None else self.services().get(placed.service)
 
     def _phase(self, allocation: AllocationId) -> Phase:
         status = self._observed.statuses.get(allocation)
@@ -338,7 +351,13 @@ class Directory:
         state, believed = self._state(), self._observed
         placed = state.allocation_table.of_service(record.id).values()
         presumed = {one.id for one in placed if self._is_presumed_ready(one)}
-        return ready_backends(state, record, believed.statuses, self.own, believed.nodes, presumed)
+        if ready := ready_backends(state, record, believed.statuses, self.own, believed.nodes, presumed):
+            return ready
+
+        # A replica stays ready until those that depend on it have stopped.
+        alive = (replica for replica in placed if replica.node == self.own or replica.node in believed.nodes)
+        stopping = {replica.id for replica in alive if stops_in_order(state, replica)}
+        return ready_backends(state, record, believed.statuses, self.own, believed.nodes, presumed, stopping=stopping)
 
     def _never_ready(self, record: ServiceRecord, now_ms: WallMs) -> tuple[Backend, ...]:
         """Return the replicas that have been running for a while without becoming ready.

@@ -19,7 +19,7 @@ from node.core.secrets.credential_masking import masked
 from node.core.services.exited_servers import is_exited_server
 from node.services.spec_diff import field_changes, secret_changes
 from orca.model.deploys.requests import RevisionView
-from orca.model.ids import AllocationId, LeaseEpoch, NodeId, ProjectName, ServiceId, singleton_lease
+from orca.model.ids import AllocationId, LeaseEpoch, NodeId, ProjectName, ServiceId, service_id, singleton_lease
 from orca.model.images.pins import pin_of
 from orca.model.nodes.facts import NodeAvailability, NodeFacts
 from orca.model.replicas.allocation import Allocation, AllocationStatus, DesiredStatus, Phase
@@ -164,6 +164,7 @@ def service_view(
         warnings=tuple(split_warnings(state, spec)),
         restore=describe_restore(state, spec.project),
         run_of=None if schedule is None else schedule.id,
+        depends_on=tuple(service_id(spec.project, dependency.service) for dependency in spec.depends_on),
     )
     if (group := group_of_service(state, record.id)) is not None and record.replicas:
         return group.with_status(view, in_order, statuses.get, state.nodes if alive is None else alive)

@@ -15,6 +15,7 @@ import trio
 from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
+from consensus.state.queries.services.stop_order import ordered_stop_time_s
 from consensus.state.records.volume_transfers import VolumeRef
 from node.app_data.volumes.transfer.local_volumes import LocalVolume, LocalVolumes, on_disk
 from node.app_data.volumes.transfer.messages import Storage
@@ -77,7 +78,8 @@ class Decommission:
         """Stop the replicas of a node that has left and is about to exit, after which nothing would."""
         self._cluster.removal.evict("this node has left its cluster")
         state = self._cluster.replica.state
-        timeout_s = max((one.spec.stop_timeout_s for one in state.services.values()), default=0.0)
+        longest_s = max((record.spec.stop_timeout_s for record in state.services.values()), default=0.0)
+        timeout_s = max(longest_s, ordered_stop_time_s(state, state.allocation_table.of_node(self._node).values()))
         with trio.move_on_after(timeout_s + DRAIN_S):
             # The engine may be slow or down for a moment, so wait until it has reported each removal.
             while self._docker is not None and self._docker.neighbours.any_left():  # noqa: ASYNC110

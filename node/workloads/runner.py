@@ -1,10 +1,12 @@
 """Run the replicas assigned to this node: connect the reconciler to state, probes, leases and traffic."""
 
 import typing
-from collections.abc import Collection, Mapping
+from collections.abc import AsyncGenerator, Collection, Mapping
+from contextlib import asynccontextmanager
 from typing import Final, assert_never
 
 import msgspec
+import trio
 
 from consensus.scheduler.reconciliation.rollout_pacing import needs_probation
 from consensus.scheduler.run_overlap import usual_run_of
@@ -52,6 +54,7 @@ from node.workloads.reconciler.machine import Reconciler
 from node.workloads.reconciler_adapter import AssignmentTracker, affects_routes, is_final, verdict_of
 from node.workloads.singletons.setup import make_singletons
 from node.workloads.start_preparation import WorkloadBuilder
+from node.workloads.stop_order import StopOrderDriver, local_dependants
 from orca.model.events import EventKind, Severity
 from orca.model.ids import AllocationId, display_name
 from orca.model.replicas.allocation import Allocation, AllocationStatus, Endpoint, Phase
@@ -59,7 +62,7 @@ from orca.model.spec.healthcheck import Healthcheck
 from orca.model.spec.service import RuntimeKind, ServiceSpec
 from orca.model.volumes.storage import local_volumes
 
-_HOST_SHUTS_DOWN: Final = Permit(must_wait=True, is_suspended=True, why="its host is shutting down")
+_HOST_SHUTS_DOWN: Final = "its host is shutting down"
 
 
 class Traffic(typing.Protocol):
@@ -116,7 +119,7 @@ class ReplicaRunner:
         self.health = HealthDriver(clock, None if docker is None else docker.pause_lock)
         self.members = MemberDriver(node, cluster.replica, self._observed)
         self._without_shell: set[AllocationId] = set()
-        self._suspended: Collection[AllocationId] = ()
+        self._suspended: dict[AllocationId, Permit] = {}
         self.probation = Probation(self._publish_again)
         self.file_search = FileSearch(
             node, lambda: cluster.replica.state, self._observed, self._publish_again, clock.wall
@@ -133,6 +136,7 @@ class ReplicaRunner:
         self.isolation = DisconnectMonitor(node, cluster.feed, changed=self.reassign)
         self.ownership = OwnershipCheck(node, cluster.replica, context.data_path / "transfers", changed=self.reassign)
         self.failover = StartGuard(node)
+        self.stop_order = StopOrderDriver(node, lambda: cluster.replica.state, self._observed, self.reassign)
         self._node = node
         cluster.changes.on_state.subscribe(self.reassign)
         cluster.removal.evicted.subscribe(self.reassign)
@@ -212,19 +216,42 @@ class ReplicaRunner:
         permits = merge_permits(self.singletons.permits(state), self.isolation.permits(state))
         permits = self.failover.restrict(state, self.ownership.fence.restrict(state, permits))
         permits = hold_back_unstored(state, permits, self._cluster.replica.unstored_allocations)
-        if self._suspended:
-            running = (name for name in self._suspended if not permits.get(name, NO_PERMIT).is_over)
-            permits = {**permits, **dict.fromkeys(running, _HOST_SHUTS_DOWN)}
+        stops = {name: stop for name, stop in self._suspended.items() if not permits.get(name, NO_PERMIT).is_over}
         if why := self._cluster.removal.eviction:
-            permits = dict.fromkeys(state.allocation_table.of_node(self._node), Permit(is_over=True, why=why))
+            stops = dict.fromkeys(state.allocation_table.of_node(self._node), Permit(is_over=True, why=why))
+        permits = self.stop_order.restrict(permits, stops)
         changed = self._assignments.changed(state, permits, is_evicted=bool(why))
         if changed is not None:
             self.reconciler.post(changed)
         self._observed.bump()
         self._traffic.publish_routes()
 
-    def _suspend(self, replicas: Collection[AllocationId]) -> None:
-        self._suspended = replicas
+    @asynccontextmanager
+    async def leaving(self, limit_s: float) -> AsyncGenerator[None]:
+        """Stop dependants before a block in which the node leaves its cluster. If that fails, they start again.
+
+        Afterwards the state has no replicas of this node, and so neither their order nor their names.
+        """
+        try:
+            await self._stop_dependants("its node is leaving the cluster", limit_s)
+            yield
+        except BaseException:
+            self._suspended = {}
+            self.reassign()
+            raise
+
+    async def stop_for_shutdown(self, limit_s: float) -> None:
+        """Leave Docker only the replicas that need no other one here, because it stops all of them at once."""
+        await self._stop_dependants(_HOST_SHUTS_DOWN, limit_s)
+
+    async def _stop_dependants(self, why: str, limit_s: float) -> None:
+        dependants = local_dependants(self._cluster.replica.state, self._node)
+        self._suspend([replica.id for replica in dependants], why)
+        with trio.move_on_after(limit_s):
+            await self.stop_order.wait_until_ended(dependants)
+
+    def _suspend(self, replicas: Collection[AllocationId], why: str = _HOST_SHUTS_DOWN) -> None:
+        self._suspended |= dict.fromkeys(replicas, Permit(must_wait=True, is_suspended=True, why=why))
         self.reassign()
 
     def _publish_addresses(self) -> None:

@@ -131,6 +131,7 @@ class Workloads:
         self._runner = ReplicaRunner(
             context, cluster, runtimes.by_kind, builder, traffic, self._logs, runtimes.docker, attached=local.attached
         )
+        cluster.surround_leaving(self._runner.leaving)
         cluster.local_node.expect_runtimes(runtimes.by_kind)
         self.replicas = ClusterReplicas(local, cluster.peers, observed, cluster.reader, archive, self._confirm_writes)
         self.gpus = GpuWatch(
@@ -248,7 +249,11 @@ class Workloads:
                 Purpose.LEASES: runner.singletons.rpc.serve,
                 **({} if runner.file_keeper is None else {Purpose.OWN_FILES: runner.file_keeper.transfer.serve}),
             },
-            early_tasks={"singleton leases": runner.singletons.run, "disconnect watch": runner.isolation.run},
+            early_tasks={
+                "singleton leases": runner.singletons.run,
+                "disconnect watch": runner.isolation.run,
+                "stop order": runner.stop_order.run,
+            },
             tasks={
                 "volume monitor": self._volume_monitor.run,
                 "tracked files": partial(self._updater.run, cluster.changes.decided),
@@ -291,6 +296,10 @@ class Workloads:
         if self._runner.file_keeper is not None:
             await nursery.start(self._runner.file_keeper.run)
         await nursery.start(self._runner.reconciler.run)
+
+    async def stop_dependants(self, limit_s: float) -> None:
+        """Prepare for a shutdown of the host, at which Docker stops all containers at once."""
+        await self._runner.stop_for_shutdown(limit_s)
 
     async def send_files_ahead(self, staying: Collection[NodeId]) -> None:
         """Prepare for a shutdown of the host, which the nodes in `staying` outlast."""

@@ -7,7 +7,7 @@ import msgspec
 
 from orca.commands.ambiguous_names import narrow
 from orca.errors import AmbiguousNameError, InvalidRequestError, NotFoundError
-from orca.model.ids import DEFAULT_PROJECT, ProjectName, display_name
+from orca.model.ids import DEFAULT_PROJECT, ProjectName, ServiceId, display_name
 from orca.model.replicas.allocation import TERMINAL_PHASES, DesiredStatus
 from orca.model.services.views import AllocationView, ServiceView
 
@@ -75,6 +75,27 @@ def resolve_services(texts: Iterable[str], services: Sequence[ServiceView]) -> t
     """Resolve `texts` to distinct services, in order. Raises like `resolve_service`."""
     found = {service.id: service for service in (resolve_service(text, services) for text in texts)}
     return tuple(found.values())
+
+
+def resolve_in_start_order(texts: Iterable[str], services: Sequence[ServiceView]) -> list[ServiceView]:
+    """Like `resolve_services`, with each service after those on which it depends, also through unnamed ones."""
+    named = {service.id: service for service in resolve_services(texts, services)}
+    dependencies = {service.id: service.depends_on for service in services}
+    ordered: list[ServiceView] = []
+    seen: set[ServiceId] = set()
+
+    def visit(service: ServiceId) -> None:
+        if service in seen:
+            return
+        seen.add(service)
+        for dependency in dependencies.get(service, ()):
+            visit(dependency)
+        if service in named:
+            ordered.append(named[service])
+
+    for service in named:
+        visit(service)
+    return ordered
 
 
 def named_project(text: str, services: Sequence[ServiceView]) -> ProjectName | None:

@@ -1,5 +1,6 @@
 """`orca rm`: remove services."""
 
+import math
 from collections.abc import Sequence
 from typing import Final
 
@@ -63,8 +64,7 @@ async def wait_for_removal(
     goals = tuple(Goal(service=change.service, kind=GoalKind.GONE, revision=change.revision) for change in changes)
     outcome = await finish(client, changes, goals, report, is_detached=is_detached, timeout_s=timeout_s)
     if outcome.wait is not None and not outcome.wait.failures:
-        limit_s = REPLICAS_STOP_S_MAX if timeout_s is None else timeout_s
-        for replica in await _wait_for_replicas(client, {change.service for change in changes}, limit_s):
+        for replica in await _wait_for_replicas(client, {change.service for change in changes}, timeout_s):
             state = "is still stopping"
             if _is_unobserved(replica):
                 state = "may still be running; it is stopped when that node and its runtime respond again"
@@ -72,12 +72,21 @@ async def wait_for_removal(
     return outcome
 
 
-async def _wait_for_replicas(client: NodeClient, services: set[ServiceId], limit_s: float) -> list[AllocationView]:
-    """Wait while replicas of removed services drain. Return those that are not known to have stopped."""
-    deadline = trio.current_time() + limit_s
+async def _wait_for_replicas(
+    client: NodeClient, services: set[ServiceId], timeout_s: float | None
+) -> list[AllocationView]:
+    """Wait while replicas of removed services drain. Return those that are not known to have stopped.
+
+    Replicas stop after those that depend on them, so by default the time starts again whenever one has stopped.
+    """
+    deadline = trio.current_time() + (REPLICAS_STOP_S_MAX if timeout_s is None else timeout_s)
+    left_before = math.inf
     while True:
         replicas = (one for one in (await client.allocations()).allocations if one.service in services)
         left = [one for one in replicas if one.desired is DesiredStatus.STOPPED and one.phase not in TERMINAL_PHASES]
+        if timeout_s is None and len(left) < left_before:
+            deadline = trio.current_time() + REPLICAS_STOP_S_MAX
+        left_before = len(left)
         if all(map(_is_unobserved, left)) or trio.current_time() >= deadline:
             return left
         await trio.sleep(_POLL_S)

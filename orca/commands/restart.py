@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 from orca.client import NodeClient
 from orca.commands.change_outcome import ChangeOutcome, finish
-from orca.commands.name_resolution import resolve_services
+from orca.commands.name_resolution import resolve_in_start_order
 from orca.commands.progress import Report
 from orca.commands.rollout_tracker import Goal, GoalKind
 from orca.model.deploys.requests import ServiceChange
@@ -24,7 +24,7 @@ async def restart_services(
 
     All names are resolved before the first change. Raises NotFoundError, AmbiguousNameError or API errors.
     """
-    services = resolve_services(names, (await client.services()).services)
+    services = resolve_in_start_order(names, (await client.services()).services)
     latest: dict[ServiceId, ServiceChange] = {}  # a dependent can be restarted both by name and with its dependency
     for service in services:
         reply = await client.restart(service.id, is_fresh=is_fresh)

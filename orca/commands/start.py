@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 from orca.client import NodeClient
 from orca.commands.change_outcome import ChangeOutcome, finish
-from orca.commands.name_resolution import resolve_services
+from orca.commands.name_resolution import resolve_in_start_order
 from orca.commands.progress import Report, SpecWarning
 from orca.commands.rollout_tracker import Goal, GoalKind
 from orca.model.deploys.requests import ServiceChange
@@ -23,7 +23,7 @@ async def start_services(
 
     All names are resolved before the first change. Raises NotFoundError, AmbiguousNameError or API errors.
     """
-    services = resolve_services(names, (await client.services()).services)
+    services = resolve_in_start_order(names, (await client.services()).services)
     changes: list[ServiceChange] = []
     for service in services:
         reply = await (client.accept_empty(service.id) if accept_empty else client.start(service.id))

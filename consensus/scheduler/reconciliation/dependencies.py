@@ -51,7 +51,7 @@ def unmet_dependency(situation: SchedulingContext, record: ServiceRecord) -> Unm
 
 def awaited_dependency(situation: SchedulingContext, record: ServiceRecord) -> UnmetDependency | None:
     """Return the first dependency of `record` that does not meet its condition now."""
-    for dependency in dependencies_of(situation.state, record):
+    for dependency in _with_those_of_one_shots(situation, record):
         needed = type(record.id)(f"{record.spec.project}/{dependency.service}")
         other = situation.state.services.get(needed)
         if not dependency.is_required and (other is None or _will_not_come(situation, other)):
@@ -85,6 +85,30 @@ def awaited_dependency(situation: SchedulingContext, record: ServiceRecord) -> U
         if not met[dependency.condition]:
             return UnmetDependency(needed, f"waiting for {display_name(needed)} to be {dependency.condition.value}")
     return None
+
+
+def _with_those_of_one_shots(situation: SchedulingContext, record: ServiceRecord) -> list[DependencySpec]:
+    """Return the dependencies of `record`, and those of its finished one-shots that are starting just now.
+
+    A migration does not run again with its database, but an app that depends only on the migration still starts last.
+    """
+    services, project = situation.state.services, record.spec.project
+    dependencies = list(dependencies_of(situation.state, record))
+    pending = [dependency.service for dependency in dependencies]
+    seen = {record.spec.name, *pending}
+    while pending:
+        one_shot = services.get(service_id(project, pending.pop()))
+        if one_shot is None or not recorded_results(one_shot):
+            continue
+        for dependency in one_shot.spec.depends_on:
+            other = services.get(service_id(project, dependency.service))
+            if other is None or dependency.service in seen:
+                continue
+            seen.add(dependency.service)
+            pending.append(dependency.service)
+            if other.replicas and other.rollout.state is RolloutState.PROGRESSING:
+                dependencies.append(dependency)
+    return dependencies
 
 
 def _has_started(situation: SchedulingContext, record: ServiceRecord) -> bool:

@@ -14,6 +14,7 @@ from consensus.scheduler.reconciliation.staged_rollout import describe, desired_
 from consensus.state.cluster import ServiceRecord
 from consensus.state.commands import RolloutUpdate
 from consensus.state.handlers.deploys.jobs import BEFORE, is_job_awaited, job_id
+from consensus.state.queries.services.stop_order import KILL_S, stop_time_s
 from consensus.state.queries.updates.status import is_timed_by_update
 from orca.model.ids import display_name
 from orca.model.replicas.allocation import AllocationStatus, DesiredStatus, Health, Phase
@@ -30,8 +31,6 @@ With backoff of 0, 1, 2, 4 and 8 s this takes 15 s: enough for a dependency to s
 deadline.
 """
 
-_KILL_S: Final = 30.0
-"""Time for a node to kill and remove a replica after its grace period."""
 _EXTENSION_MS_MIN: Final = 1000
 """Minimum deadline extension, so that a very short deadline cannot cause a stream of updates."""
 
@@ -241,8 +240,7 @@ def _awaits_its_turn(
     for one in (one for service in (record.id, *situation.state.removed) for one in situation.allocations[service]):
         status, spec = situation.statuses.get(one.id), situation.state.spec_of(one)
         if status is not None and status.phase is Phase.STOPPING and spec.project == record.spec.project:
-            # Requests in flight get the grace period, and then the process does.
-            allowed_s = max(spec.drain_timeout_s, spec.stop_timeout_s) + spec.stop_timeout_s + _KILL_S
+            allowed_s = stop_time_s(spec) + KILL_S
             if not status.is_unknown and situation.now_ms < status.since_ms + allowed_s * 1000:
                 return True
     return False

@@ -16,7 +16,6 @@ from consensus.state.queries.services.host_ties import settle_home
 from consensus.state.queries.services.succession import remember_nodes
 from consensus.state.queries.volume_transfers import barred_nodes
 from consensus.state.queries.volumes.locations import has_home_elsewhere
-from consensus.state.records.services import RemovedSpec
 from consensus.state.schema_changes import SchemaChange
 from orca.model.ids import StateRevision
 from orca.model.nodes.rebalancing import Rebalancing
@@ -178,6 +177,6 @@ def forget_removed(state: ClusterState) -> None:
         last = removed.revisions[-1] if record is None else None
         kept = tuple(one for one in removed.revisions if one.revision in used or one is last)
         if used and kept:
-            state.removed[service] = RemovedSpec(service=service, revisions=kept)
+            state.removed[service] = msgspec.structs.replace(removed, revisions=kept)
         else:
             del state.removed[service]

@@ -1,5 +1,6 @@
 """Remove a service, and keep its revisions for as long as a restore may need them."""
 
+from collections.abc import Set
 from typing import Final
 
 from msgspec.structs import replace
@@ -13,9 +14,11 @@ from consensus.state.handlers.volumes.locations import release_volumes
 from consensus.state.queries.backups import running_restore
 from consensus.state.queries.restores.former_services import former_services_of, is_restorable
 from consensus.state.queries.secrets.pins import pins_of
+from consensus.state.queries.services.stop_order import needed_services
 from consensus.state.records.restores import FormerService
 from consensus.state.records.services import RemovedSpec, ServiceRecord
 from consensus.state.records.volumes import DataSettings
+from consensus.state.schema_changes import SchemaChange
 from orca.model.deploys.requests import ChangeAction, ServiceChange
 from orca.model.ids import ProjectName, ServiceId
 from orca.model.replicas.allocation import DesiredStatus, Phase
@@ -31,8 +34,16 @@ UNUSED_DATA_SETTINGS_MAX: Final = 1000
 """How many data settings are kept for projects whose volumes are deleted. A backup may still bring those back."""
 
 
-def remove_service(state: ClusterState, service: ServiceId, at_ms: WallMs, *, release: int = 0) -> ServiceChange:
-    """Remove a service with its deploy jobs, and stop its replicas. `release` is the deploy that prunes it."""
+def remove_service(
+    state: ClusterState, service: ServiceId, at_ms: WallMs, *, release: int = 0, needs: Set[ServiceId] | None = None
+) -> ServiceChange:
+    """Remove a service with its deploy jobs, and stop its replicas. `release` is the deploy that prunes it.
+
+    To remove several, find what each `needs` first: a chain of dependencies may lead through one that is gone by then.
+    """
+    if needs is None:
+        needs = needed_services(state, service)
+    jobs_need = {job.id: needed_services(state, job.id) for job in jobs_of(state, state.services[service].spec)}
     record = state.services.pop(service)
     replicas = state.allocations_of(service)
     if not is_run(record.spec) and is_restorable(state, record.spec.project):
@@ -43,7 +54,7 @@ def remove_service(state: ClusterState, service: ServiceId, at_ms: WallMs, *, re
     forget_unfollowed(state, record.spec.project)
     settle_rollout(state, record, at_ms, is_removed=True)
     for job in jobs_of(state, record.spec):
-        remove_service(state, job.id, at_ms)
+        remove_service(state, job.id, at_ms, needs=jobs_need.get(job.id))
 
     if not replicas:
         state.removed.pop(service, None)
@@ -52,7 +63,10 @@ def remove_service(state: ClusterState, service: ServiceId, at_ms: WallMs, *, re
         before = state.removed.get(service)
         all_revisions = (*(() if before is None else before.revisions), *record.revisions)
         kept = tuple(one for one in all_revisions if one.revision in used or one is record.current)
-        state.removed[service] = RemovedSpec(service=service, revisions=kept)
+        removed = RemovedSpec(service=service, revisions=kept)
+        if state.schema >= SchemaChange.STOP_ORDER:
+            removed = replace(removed, created_at_ms=record.created_at_ms, needs=tuple(sorted(needs)))
+        state.removed[service] = removed
     for replica in replicas:
         state.allocations[replica.id] = replace(replica, desired=DesiredStatus.STOPPED)
     return ServiceChange(service=service, action=ChangeAction.REMOVE, revision=record.current.revision)

@@ -69,6 +69,7 @@ from consensus.state.queries.secrets.pins import (
 )
 from consensus.state.queries.services.host_ties import choose_home
 from consensus.state.queries.services.releases import next_release
+from consensus.state.queries.services.stop_order import needed_services
 from consensus.state.queries.services.succession import restarted_template
 from consensus.state.records.secrets import SecretRecord
 from consensus.state.records.services import (
@@ -178,7 +179,7 @@ def _put_services(state: ClusterState, at: StateRevision, command: PutServices) 
     restarted = restart_dependents(state, at, existing, replaced, command)
     changes = [restarted.get(change.service, change) for change in changes]
     pin_variables(state, changes, carried, outgoing)
-    changes += [_prune(state, service, command.at_ms) for service in pruned]
+    changes += _prune(state, pruned, command.at_ms)
     for service, record in before.items():
         changes += begin_jobs(state, record, service, command)
         if choose_home(state, service, None if record is None else record.spec, command.node):
@@ -192,9 +193,13 @@ def _put_services(state: ClusterState, at: StateRevision, command: PutServices) 
     return HandlerResult(changes=tuple(changes), secrets=tuple(changed))
 
 
-def _prune(state: ClusterState, service: ServiceId, at_ms: WallMs) -> ServiceChange:
-    release = next_release(state, _existing(state, service).spec.project)
-    return remove_service(state, service, at_ms, release=release)
+def _prune(state: ClusterState, services: Collection[ServiceId], at_ms: WallMs) -> list[ServiceChange]:
+    needs = {service: needed_services(state, service) for service in services}
+    changes = []
+    for service in services:
+        release = next_release(state, _existing(state, service).spec.project)
+        changes.append(remove_service(state, service, at_ms, release=release, needs=needs[service]))
+    return changes
 
 
 def _template_for_jobs(state: ClusterState, entry: SpecEntry, pins: Pins) -> str:
@@ -481,10 +486,11 @@ def _remove_together(state: ClusterState, at: StateRevision, command: RemoveServ
     if command.plain_volumes and command.project is not None:
         _make_volumes_plain(state, command.project, command.at_ms)
     set_marks(state, at, subjects_of((one.spec for one in records), projects), "removal", command)
+    needs = {record.id: needed_services(state, record.id) for record in records}
     # Runs go last: removing a pre-deploy job first would fail its service's rollout, and might roll it back.
     for record in sorted(records, key=lambda one: is_run(one.spec)):
         if record.id in state.services:  # a deploy job goes with its service
-            remove_service(state, record.id, command.at_ms)
+            remove_service(state, record.id, command.at_ms, needs=needs[record.id])
     if records or command.plain_volumes or command.deletes_preview:
         touch_plans(state, at)
     changes = (

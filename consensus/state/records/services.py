@@ -279,7 +279,12 @@ def _hash_of(template: str) -> str:
 
 
 class RemovedSpec(Record, frozen=True, kw_only=True):
-    """The revisions of a removed service that are still needed to stop its last allocations."""
+    """The revisions of a removed service that are still needed to stop its last allocations.
+
+    Since schema 9, it has the time that the service's address derives from, and all the services that it `needs`.
+    """
 
     service: ServiceId
     revisions: tuple[RevisionRecord, ...]
+    created_at_ms: WallMs | None = None
+    needs: tuple[ServiceId, ...] = ()

@@ -10,6 +10,7 @@ from typing import Final
 import trio
 
 from consensus.state.cluster import ClusterState
+from consensus.state.queries.services.stop_order import ordered_stop_time_s
 from node.core.state.observed_state import ObservedTable
 from orca.model.ids import ProjectName, split_service_id
 from orca.model.replicas.allocation import TERMINAL_PHASES, Allocation
@@ -29,8 +30,7 @@ async def wait_for_stopping_replicas(
     One that outlasts that time is on a node that cannot stop it, which must not keep the project down.
     """
     state = read_state()
-    specs = [state.spec_of(replica) for replica in _running_replicas(state, observed, project)]
-    longest_s = max((spec.drain_timeout_s + spec.stop_timeout_s for spec in specs), default=0.0)
+    longest_s = ordered_stop_time_s(state, _running_replicas(state, observed, project))
 
     with trio.move_on_after(min(longest_s + SLACK_S, WAIT_S_MAX)):
         while _running_replicas(read_state(), observed, project):  # noqa: ASYNC110 - it depends on many statuses

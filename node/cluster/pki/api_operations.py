@@ -2,6 +2,7 @@
 
 import os
 from collections.abc import Callable
+from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import Final
 
 import msgspec
@@ -58,6 +59,8 @@ from orca.timing.clock_rng_ids import Clock, IdSource
 _log = structlog.get_logger("orca.trust")
 TTL_S_MAX: Final = 30 * 86_400.0
 VOTER_HANDOFF_S: Final = 90.0
+LEAVE_STOP_S: Final = 60.0
+"""Half of the time for which the client waits."""
 LEAVE_RETRY_S: Final = 0.5
 LEAVE_TRIES: Final = 10
 STOP_AFTER_S: Final = 0.5
@@ -97,6 +100,8 @@ class PkiService:
         self._plain_agents = plain_agents
         self._stop = stop
         self.has_left = False
+        self.leaving: Callable[[float], AbstractAsyncContextManager[None]] = lambda _limit_s: nullcontext()
+        """Surrounds this node's removal. The workloads set it, to stop replicas first for at most the given time."""
         self._node = credentials.keys.node
 
     @property
@@ -275,7 +280,8 @@ class PkiService:
                 f"this node owns the volumes of {', '.join(owned)}", hint=f"run `orca switchover {owned[0]}/` first"
             )
         await self._leave_raft_group()
-        await self._request_removal(is_forced=is_forced)
+        async with self.leaving(LEAVE_STOP_S):
+            await self._request_removal(is_forced=is_forced)
         await self._store.save_own(msgspec.structs.replace(self._credentials.own, has_left=True))
         self.has_left = True
         _log.info("left the cluster")

@@ -12,7 +12,7 @@ class Permit(msgspec.Struct, frozen=True):
 
     Without one it must not start, but an instance from an earlier agent is left running while `may_stay`. `must_wait`:
     do not start yet. `is_over`: stop permanently. `is_suspended`: stop, but keep the instance for a later start.
-    `why` is the reason shown to users.
+    `is_needed`: do not stop yet, although the desired state says so. `why` is the reason shown to users.
     """
 
     fence: LeaseEpoch | None = None
@@ -20,6 +20,7 @@ class Permit(msgspec.Struct, frozen=True):
     must_wait: bool = False
     is_over: bool = False
     is_suspended: bool = False
+    is_needed: bool = False
     why: str = ""
 
 

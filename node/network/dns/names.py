@@ -130,6 +130,8 @@ class NameIndex:
         """Find what `asked` names in its network. The asking project beats others, then the kind decides."""
         networks = self._identities.get((asked.project, asked.network), ())
         found = [one for one in self._matches(asked.name) if one.network in networks]
+        # A service that was renamed may have its former name as an alias.
+        found = [named for named in found if not named.service.is_removed] or found
         return min(found, key=lambda one: (one.service.project != asked.project, one.kind), default=None)
 
     def may_be_service(self, name: str) -> bool:

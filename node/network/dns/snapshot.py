@@ -65,6 +65,7 @@ class Service(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     has_own_servers: bool = False
     is_isolated: bool = False
     source: str = ""
+    is_removed: bool = False
 
 
 class DnsSnapshot(msgspec.Struct, frozen=True):

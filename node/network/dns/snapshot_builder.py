@@ -80,8 +80,9 @@ class SnapshotBuilder:
         self._starting = [one for one in table.of_node(self._own).values() if self._phase(one) is Phase.STARTING]
         starting = {one.service for one in self._starting}
         built = {}
-        for name in sorted(state.services):
-            record = state.services[name]
+        for name, record in sorted(self._directory.services().items()):
+            if name not in state.services and not self._may_run(name):
+                continue
             inputs = (record, table.version_of(name), statuses.get(name), self._alive)
             entry = self._built.get(name)
             if entry is None or is_restored or name in starting or entry[0] != inputs:
@@ -93,6 +94,11 @@ class SnapshotBuilder:
         if snapshot != self._snapshot:
             self._snapshot = snapshot
         return self._snapshot
+
+    def _may_run(self, service: ServiceId) -> bool:
+        """Return whether a service has a replica on a live node. A dead node keeps its replicas until it is removed."""
+        placed = self._state().allocation_table.of_service(service).values()
+        return any(replica.node == self._own or replica.node in self._alive for replica in placed)
 
     def _phase(self, allocation: Allocation) -> Phase | None:
         status = self._observed.statuses.get(allocation.id)
@@ -129,6 +135,7 @@ class SnapshotBuilder:
             has_own_servers=bool(options_of(spec).dns),
             is_isolated=is_isolated(spec),
             source="" if preview is None else preview.source,
+            is_removed=record.id not in self._state().services,
         )
 
     def _replicas(

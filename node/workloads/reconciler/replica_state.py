@@ -46,7 +46,9 @@ class AllocationState(msgspec.Struct, kw_only=True):
     @property
     def must_end(self) -> bool:
         """Whether it must stop."""
-        stops = self.assignment is None or self.assignment.allocation.desired is DesiredStatus.STOPPED
+        if self.assignment is None:
+            return True
+        stops = self.assignment.allocation.desired is DesiredStatus.STOPPED and not self.assignment.permit.is_needed
         return stops or self.is_permit_revoked
 
     @property

@@ -141,6 +141,8 @@ class ServiceView(View, frozen=True):
     """Its state as every client shows it."""
     run_of: ServiceId | None = None
     """For a run: the service whose workload it runs."""
+    depends_on: tuple[ServiceId, ...] = ()
+    """To stop several services, begin with those that depend on others. To start or restart them, end with those."""
 
 
 class ServicesReply(View, frozen=True):

@@ -1,5 +1,6 @@
 """Health checks, one-shots and restart policies of Compose services, on a real node and engine."""
 
+import os
 import socket
 import tempfile
 from pathlib import Path
@@ -189,6 +190,18 @@ def test_server_comes_back_after_a_reboot_and_a_one_shot_does_not():
             wait_for(node, "boot/server", is_ready=True, exit_code=0)
             wait_for(node, "boot/seed", phase="completed")
             assert runs(node, "seed") == 1
+
+
+def test_limits_reserve_nothing_and_a_worker_stops_before_its_queue(node):
+    cores = os.process_cpu_count()
+    finish = "sleep 2; wget -q -O /out/saved http://queue:8080/job; exit 0"
+    worker = counted(node, "worker", f"trap '{finish}' TERM; sleep 999 & wait", cpus=cores, depends_on=["queue"])
+    queue = shell(f"echo done > /tmp/job; {SERVE}", cpus=cores, expose=[8080])
+    deploy(node, "jobs", queue=queue, worker=worker | {"stop_grace_period": "20s"}).good()
+    assert "it ran" in node.cli("run", "jobs/queue", "--", "echo", "it ran").good().out
+
+    node.cli("down", "jobs", "--yes").good()
+    assert (node.directory / "out" / "saved").read_text() == "done\n"
 
 
 def test_request_in_flight_gets_the_stop_grace_period(node):

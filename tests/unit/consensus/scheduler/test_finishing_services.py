@@ -145,3 +145,21 @@ def test_dependents_that_ask_for_it_are_restarted_after_their_dependency(by_depl
     world.settle()
     kept = {replica.service: replica.revision for replica in world.state.allocations.values() if replica.id in before}
     assert kept == {"default/app": 2, "default/edge": 2, "default/other": 1}, "they restart in their containers"
+
+
+def test_app_starts_after_the_database_of_a_migration_that_has_finished():
+    migrate = finishing(name="migrate", depends_on=(DependencySpec(service="web"),))
+    world = settled(make_spec(), migrate)
+    world.report(world.copies("default/migrate")[0].id, Phase.COMPLETED)
+    world.put(dependent(DependencyCondition.COMPLETED, on="migrate"))
+    world.settle()
+    world.stop("default/app")
+    world.stop("default/web")
+    world.settle()
+
+    world.start("default/web")
+    world.start("default/app")
+    world.think_all()
+    assert world.plan.blocked["default/app"] == "waiting for web to be started"
+    world.settle()
+    assert world.serving("default/app") == 1

@@ -1,11 +1,13 @@
 """Resolution of service and replica names."""
 
 import pytest
+from msgspec.structs import replace
 
 from orca.commands.name_resolution import (
     OneReplica,
     WholeService,
     parse_scale,
+    resolve_in_start_order,
     resolve_replica,
     resolve_service,
     resolve_target,
@@ -103,3 +105,10 @@ def test_replica_that_ended_can_still_be_named_by_its_slot() -> None:
     target = resolve_target("web.1", (service("web", ended),))
     assert isinstance(target, OneReplica)
     assert target.copy is ended
+
+
+def test_services_start_after_their_dependencies_also_through_unnamed_ones() -> None:
+    db = service("db")
+    migrate = replace(service("migrate"), depends_on=(db.id,))
+    web = replace(WEB, depends_on=(migrate.id,))
+    assert resolve_in_start_order(["web", "db"], (db, migrate, web)) == [db, web]

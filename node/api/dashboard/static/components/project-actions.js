@@ -28,6 +28,17 @@ const ACTIONS = {
 const isJob = (service) => service.is_job && !service.schedule;
 const names = (services) => el("p", el("strong", services.map(({ name }) => name).join(", ")));
 
+/** Return the services with each after those on which it depends. */
+function inStartOrder(services) {
+  const unvisited = new Map(services.map((service) => [service.id, service]));
+  function visit(id) {
+    const service = unvisited.get(id);
+    if (!unvisited.delete(id)) return [];
+    return [...(service.depends_on ?? []).flatMap(visit), service];
+  }
+  return services.flatMap(({ id }) => visit(id));
+}
+
 /** Change each of `pending` and remove it from that set, so that another attempt repeats only the failures. */
 async function changeEach(pending, action, total) {
   const problems = [];
@@ -50,7 +61,8 @@ function actionButton(project, services, action) {
   const { label, done, text, applies } = ACTIONS[action];
   const chosen = services.filter((one) => !isJob(one) && applies(one));
   function confirm() {
-    const pending = new Set(chosen);
+    const ordered = inStartOrder(services).filter((service) => chosen.includes(service));
+    const pending = new Set(action === "stop" ? ordered.toReversed() : ordered);
     openDialog({
       title: `${label} project ${project}?`,
       body: () => [el("p", text), names(chosen), services.some(isJob) && el("p.muted", "Jobs are left as they are.")],

@@ -13,7 +13,7 @@ from node.runtime.network_attachment_types import Attachment
 from orca.model.ids import ProjectName
 from orca.model.replicas.allocation import Phase
 from orca.model.spec.connectivity import with_network
-from orca.model.spec.service import ServiceMode
+from orca.model.spec.service import PlacementSpec, ServiceMode
 from tests.support.consensus.desired_state import make_spec
 from tests.unit.node.network.test_service_directory import HERE, Seen
 
@@ -209,3 +209,23 @@ def test_names_of_the_source_lead_to_the_previews_own_services():
     for name in ("shop-db-1", "shop_db_1", "db.default.shop.orca.internal", "shop-db-1.default.shop.orca.internal"):
         assert seen.resolve(name, caller) == seen.service("pr/db")
     assert seen.search("shop-db-1", "shop") == seen.service("shop/db")
+
+
+def test_removed_service_keeps_its_name_and_address_until_its_replica_stops():
+    seen = Names(make_spec("queue", placement=PlacementSpec(node="a")))
+    address, (replica,) = seen.service("default/queue"), seen.replicas("default/queue")
+    seen.world.remove("default/queue")
+    assert seen.search("queue") == address
+    (route,) = seen.table().services
+    assert ([str(route.address)], [container.allocation for container in route.local]) == (address, [replica.id])
+
+    seen.report(replica, phase=Phase.STOPPING, is_ready=False)
+    assert not any(route.local for route in seen.table().services)
+    seen.world.settle()
+    assert seen.search("queue") is None
+
+
+def test_removed_service_leaves_its_name_to_an_alias():
+    seen = Names(make_spec("db"))
+    seen.world.put(make_spec("postgres", aliases=("db",)), prune=("default",))
+    assert seen.search("db") == seen.service("default/postgres")
