@@ -74,6 +74,7 @@ def build_context(
             fleet=fleet,
             away=away,
             host_responses=beliefs.host_responses,
+            hosts_up=beliefs.hosts_up,
             runtime_outages=beliefs.runtime_outages,
         ),
         colocation=Colocation(state, fleet, beliefs.stable_since, now_ms),

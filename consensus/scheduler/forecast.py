@@ -126,6 +126,7 @@ class Forecast:
         for removed in self.state.revoked:  # gossip may lag, and a plan that used one would be rejected
             observed.nodes.pop(removed, None)
         observed.host_responses.clear()
+        observed.hosts_up.clear()
         for gone in sorted(self.state.nodes.keys() - observed.nodes.keys()):
             observed.departed[gone] = _LONG_AGO
             self.affected |= projects_on(self.state, gone)

@@ -89,6 +89,9 @@ def explain_allocation(situation: SchedulingContext, fleet: NodeTable, one: Allo
     if one.desired is DesiredStatus.STOPPED or record is None:
         return "stops"
     places = situation.places
+    if places.waits_for_host(record, one):
+        down = "its node's daemon" if one.node in places.away else "Docker on its node"
+        return f"may still be running while {down} is down, so it is not replaced: a lone worker must not run twice"
     if one.node in places.away:
         return _explain_unreachable(situation, record, one)
     complaint = places.move_reason(record, one)

@@ -108,6 +108,7 @@ def _shared_inputs(situation: SchedulingContext) -> object:
         situation.leads_since_ms,
         situation.switching,
         dict(situation.places.away),
+        frozenset(observed.hosts_up),
         dict(observed.runtime_outages),
         state.schema,
         state.settings.rebalancing,

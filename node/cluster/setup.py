@@ -1,6 +1,5 @@
 """Build and connect gossip, the mesh, Raft, PKI and secrets: the services that all other features use."""
 
-from contextlib import AbstractAsyncContextManager
 from collections.abc import Callable, Mapping
 from contextlib import AbstractAsyncContextManager, suppress
 from functools import partial
@@ -29,7 +28,7 @@ from node.cluster.fact_publisher import LocalNode
 from node.cluster.membership import Membership
 from node.cluster.membership.dial_back import DialBack
 from node.cluster.membership.fact_transport import FactTransport
-from node.cluster.membership.host_probe import probe_departed_hosts
+from node.cluster.membership.host_probe import probe_absent_hosts
 from node.cluster.membership.link_checks import LinkChecks
 from node.cluster.membership.peer_facts import PeerFacts
 from node.cluster.memory_usage import report_memory_usage
@@ -193,7 +192,13 @@ class ClusterServices:
                 "history repair": self._recovery.keep_one_history,
                 "epoch comparison": self._recovery.compare_epochs,
                 "state feed": self.feed.follow,
-                "host probes": partial(probe_departed_hosts, self._context.observed, self.membership.mesh_address),
+                "host probes": partial(
+                    probe_absent_hosts,
+                    self._context.observed,
+                    lambda: self.replica.state.nodes,
+                    self.membership.mesh_address,
+                    self.replica.observed_state_changed,
+                ),
             },
             tasks={
                 "node registration": self._register,

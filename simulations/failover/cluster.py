@@ -98,7 +98,9 @@ class Cluster(ControlPlane):
         if not is_in_touch:
             if self.world.now - self._heard_at[node] >= DETECTION_S:
                 self.observed.drop_node(node)
-                if list(machine.faults) == ["daemon"]:
+                is_host_up = list(machine.faults) == ["daemon"]
+                self.observed.set_host_up(node, is_up=is_host_up)
+                if is_host_up:
                     self.observed.host_responded(node)
             return
         self._heard_at[node] = self.world.now

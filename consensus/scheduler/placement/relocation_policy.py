@@ -8,6 +8,9 @@ if both are healthy, and the original if neither is known to have been ready.
 Containers outlive their daemon. While the host of an unreachable node still responds, they are therefore not lost
 before `RESTART_GRACE_MS` has passed. WebAssembly replicas and singletons end with the daemon and get no grace period.
 
+A lone worker would do its work twice, so it is not replaced at all while its host is known to be up, whether the daemon
+or the engine is down (`waits_for_host`). On a host that is cut off it is lost like any other; only a singleton stops.
+
 A leader cannot know how long a node that it has never heard from has been silent, so after a full power outage it waits
 `UNHEARD_MS` before it considers any node gone.
 
@@ -24,7 +27,7 @@ their replacement does not wait for them to stop. The same goes for a node that 
 
 import enum
 import math
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Set
 from typing import Final
 
 import msgspec
@@ -36,9 +39,10 @@ from consensus.scheduler.placement.node_snapshot import NodeSnapshot
 from consensus.state.cluster import ClusterState, ServiceRecord
 from orca.model.ids import AllocationId, NodeId
 from orca.model.replicas.allocation import TERMINAL_PHASES, Allocation, AllocationStatus, DesiredStatus
-from orca.model.spec.service import RuntimeKind
+from orca.model.spec.rollout import DeployStrategy
+from orca.model.spec.service import RuntimeKind, ServiceSpec
 from orca.model.units import WallMs
-from orca.model.volumes.storage import written_volumes
+from orca.model.volumes.storage import pinned_volumes, written_volumes
 
 UNHEARD_MS: Final = 30_000
 RESTART_GRACE_MS: Final = 20_000
@@ -62,6 +66,7 @@ class NodeAvailabilityView(msgspec.Struct, frozen=True, kw_only=True):
     fleet: NodeTable
     away: Mapping[NodeId, WallMs] = {}
     host_responses: Mapping[NodeId, WallMs] = {}
+    hosts_up: Set[NodeId] = frozenset()
     runtime_outages: Mapping[tuple[NodeId, RuntimeKind], WallMs] = {}
 
     @property
@@ -81,12 +86,22 @@ class NodeAvailabilityView(msgspec.Struct, frozen=True, kw_only=True):
     def lost_at_ms(self, record: ServiceRecord, one: Allocation) -> WallMs | None:
         """Return when an allocation becomes lost, or None if it currently will not."""
         since, after_s = self.away.get(one.node), record.spec.disconnect.replace_after_s
-        if since is None or after_s is None:
+        if since is None or after_s is None or self.waits_for_host(record, one):
             return None
         after_ms = math.ceil(after_s * 1000)
-        outlives_daemon = record.spec.runtime is RuntimeKind.DOCKER and record.spec.singleton is None
-        responded_at_ms = self.host_responses.get(one.node, since) if outlives_daemon else since
+        responded_at_ms = self.host_responses.get(one.node, since) if _outlives_daemon(record.spec) else since
         return WallMs(max(since + after_ms, min(responded_at_ms + after_ms, since + RESTART_GRACE_MS)))
+
+    def waits_for_host(self, record: ServiceRecord, replica: Allocation) -> bool:
+        """Return whether `replica` may still run where nothing can stop it, and so must not be replaced."""
+        spec = record.spec
+        is_out_of_reach = replica.node in self.hosts_up or (replica.node, spec.runtime) in self.runtime_outages
+        if not (is_out_of_reach and is_lone_worker(spec) and _outlives_daemon(spec)):
+            return False
+        # A replica that writes data runs elsewhere only once that data has been taken over. A takeover stops all of
+        # the project's replicas, and their output stays held until they are killed.
+        is_taken_over = spec.fails_over and replica.desired is DesiredStatus.STOPPED
+        return not (pinned_volumes(spec) or is_taken_over)
 
     def is_lost(self, record: ServiceRecord, one: Allocation) -> bool:
         """Return whether an allocation is lost."""
@@ -100,6 +115,8 @@ class NodeAvailabilityView(msgspec.Struct, frozen=True, kw_only=True):
         spec = (record.find(one.revision) or record.current).spec
         since, after_s = self.runtime_outages.get((one.node, spec.runtime)), record.spec.disconnect.replace_after_s
         if since is None or after_s is None or spec.is_job or spec.is_global or spec.singleton or written_volumes(spec):
+            return None
+        if self.waits_for_host(record, one):
             return None
         return WallMs(since + max(RESTART_GRACE_MS, math.ceil(after_s * 1000)))
 
@@ -160,6 +177,22 @@ class NodeAvailabilityView(msgspec.Struct, frozen=True, kw_only=True):
             for at_ms in (self.lost_at_ms(record, one), self.stranded_at_ms(record, one), self.drain_deadline_ms(one)):
                 if at_ms is not None and at_ms > self.now_ms:
                     yield at_ms
+
+
+def is_lone_worker(spec: ServiceSpec) -> bool:
+    """Return whether the service has one replica that no client waits for, such as a scheduler or a queue's consumer.
+
+    Beside a second replica it would do its work twice. A user who asks for start-first, or for a staged rollout,
+    accepts that.
+    """
+    deploy = spec.deploy
+    is_overlap_wanted = deploy.allows_overlap or deploy.strategy is not DeployStrategy.ROLLING
+    is_single = spec.replicas == 1 and not (spec.is_job or spec.is_global)
+    return is_single and not (spec.ports or spec.routes or is_overlap_wanted)
+
+
+def _outlives_daemon(spec: ServiceSpec) -> bool:
+    return spec.runtime is RuntimeKind.DOCKER and spec.singleton is None
 
 
 def unreachable_nodes(state: ClusterState, beliefs: ObservedState, leads_since_ms: WallMs) -> dict[NodeId, WallMs]:

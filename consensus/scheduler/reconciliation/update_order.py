@@ -1,7 +1,8 @@
 """Decide whether two replicas of a service may run at the same time."""
 
+from consensus.scheduler.placement.relocation_policy import is_lone_worker
 from orca.model.spec.connectivity import definition_of, holds_host_resource, network_of, options_of
-from orca.model.spec.rollout import DeployStrategy, UpdateOrder
+from orca.model.spec.rollout import UpdateOrder
 from orca.model.spec.service import ServiceSpec
 from orca.model.volumes.storage import local_volumes, needs_exclusive_data, written_volumes
 
@@ -10,18 +11,7 @@ def effective_order(spec: ServiceSpec) -> UpdateOrder:
     """Return the configured update order, or stop-first if old and new cannot run side by side."""
     publishes = any(port.host_port is not None for port in spec.ports)
     is_alone = publishes or needs_exclusive_data(spec) or spec.singleton is not None or holds_host_resource(spec)
-    return UpdateOrder.STOP_FIRST if is_alone or _is_lone_worker(spec) else spec.deploy.order
-
-
-def _is_lone_worker(spec: ServiceSpec) -> bool:
-    """A scheduler or a queue's only consumer does its work twice beside a second replica, and no client waits for it.
-
-    A user who asks for start-first, or for a staged rollout, accepts that.
-    """
-    deploy = spec.deploy
-    is_overlap_wanted = deploy.allows_overlap or deploy.strategy is not DeployStrategy.ROLLING
-    is_single = spec.replicas == 1 and not (spec.is_job or spec.is_global)
-    return is_single and not (spec.ports or spec.routes or is_overlap_wanted)
+    return UpdateOrder.STOP_FIRST if is_alone or is_lone_worker(spec) else spec.deploy.order
 
 
 def is_interchangeable(spec: ServiceSpec) -> bool:
@@ -36,7 +26,7 @@ def may_run_on_two_hosts(spec: ServiceSpec) -> bool:
         one.is_static and definition_of(spec, name).driver not in {"", "bridge"}
         for name, one in network_of(spec).attachments.items()
     )
-    is_alone = spec.is_job or spec.singleton or spec.deploy.order is UpdateOrder.STOP_FIRST or _is_lone_worker(spec)
+    is_alone = spec.is_job or spec.singleton or spec.deploy.order is UpdateOrder.STOP_FIRST or is_lone_worker(spec)
     return not (is_alone or is_on_lan or written_volumes(spec))
 
 

@@ -40,6 +40,7 @@ class ObservedTable:
         self._departed: dict[NodeId, WallMs] = {}
         self._last_facts: dict[NodeId, NodeFacts] = {}
         self._host_responses: dict[NodeId, WallMs] = {}
+        self._hosts_up: set[NodeId] = set()
         self._runtime_outages: dict[tuple[NodeId, RuntimeKind], WallMs] = {}
         self._stable_since: dict[NodeId, WallMs] = {}
         self._versions = TrackedTable[ServiceId, int]()
@@ -80,6 +81,7 @@ class ObservedTable:
             statuses=self._statuses,
             departed=self._departed,
             host_responses=self._host_responses,
+            hosts_up=self._hosts_up,
             status_versions=self._versions,
             runtime_outages=self._runtime_outages,
             stable_since=self._stable_since,
@@ -128,6 +130,7 @@ class ObservedTable:
         self._departed_sick.pop(facts.id, None)
         self._last_facts.pop(facts.id, None)
         self._host_responses.pop(facts.id, None)
+        self._hosts_up.discard(facts.id)
         for allocation in sorted(self._expired):
             self.drop_status(allocation)
         self.bump()
@@ -149,6 +152,12 @@ class ObservedTable:
     def host_responded(self, node: NodeId) -> None:
         """Record that the host of a departed node is still running."""
         self._host_responses[node] = self._wall()
+
+    def set_host_up(self, node: NodeId, *, is_up: bool) -> None:
+        """Record whether the host of an absent node has responded to its last probe."""
+        if is_up != (node in self._hosts_up):
+            self._hosts_up.symmetric_difference_update({node})
+            self.bump()
 
     def _wall(self) -> WallMs:
         """Return the time. If it went back, so do the recorded times, or a takeover would wait for it to catch up."""

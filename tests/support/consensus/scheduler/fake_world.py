@@ -62,6 +62,7 @@ class World(Cluster):
     plan: Plan | None = None
     departed: dict[NodeId, WallMs] = field(default_factory=dict)
     host_responses: dict[NodeId, WallMs] = field(default_factory=dict)
+    hosts_up: set[NodeId] = field(default_factory=set)
     runtime_outages: dict[tuple[NodeId, RuntimeKind], WallMs] = field(default_factory=dict)
     stable_since: dict[NodeId, WallMs] = field(default_factory=dict)
     last_facts: dict[NodeId, NodeFacts] = field(default_factory=dict)
@@ -88,6 +89,7 @@ class World(Cluster):
             statuses=self.statuses,
             departed=self.departed,
             host_responses=self.host_responses,
+            hosts_up=self.hosts_up,
             status_versions=self.versions,
             runtime_outages=self.runtime_outages,
             stable_since=self.stable_since,

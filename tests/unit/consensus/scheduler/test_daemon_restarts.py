@@ -23,6 +23,7 @@ def respond_for(world: Admitted, node: NodeId, duration_ms: int) -> None:
     """The daemon is down, but its host responds, and nothing may be planned meanwhile."""
     for _ in range(duration_ms // 500):
         world.host_responses[node] = WallMs(world.at_ms)
+        world.hosts_up.add(node)
         assert not world.think()
         world.at_ms += 500
 
@@ -53,6 +54,39 @@ def test_containers_are_replaced_soon_after_a_host_that_shuts_down_goes_silent()
     world.lose("b")
     respond_for(world, NodeId("n-b"), 5_000)
     world.at_ms += 2_500
+    assert world.think()
+    assert len(world.placed()) == 1
+
+
+def test_lone_worker_is_replaced_only_once_its_host_is_silent() -> None:
+    world = settled(replicas=1, ports=(), readiness=None)
+    (old,) = running(world)
+    world.lose(old.node.removeprefix("n-"))
+    respond_for(world, old.node, RESTART_GRACE_MS)
+    world.at_ms += 3_600_000
+    assert not world.think()
+
+    world.hosts_up.clear()
+    assert world.think()
+    assert len(world.placed()) == 1
+
+
+def test_deploy_of_a_lone_worker_waits_while_its_daemon_is_down() -> None:
+    world = settled(replicas=1, ports=(), readiness=None)
+    (old,) = running(world)
+    world.lose(old.node.removeprefix("n-"))
+    respond_for(world, old.node, RESTART_GRACE_MS)
+    world.put(make_spec(image="web:2", ports=()))
+    world.at_ms += RESTART_GRACE_MS
+    world.think_all()
+    assert [replica.id for replica in world.copies()] == [old.id]
+
+
+def test_worker_that_may_overlap_is_replaced_when_the_daemon_stays_down() -> None:
+    world = settled(replicas=1, ports=(), readiness=None, deploy={"allows_overlap": True})
+    (old,) = running(world)
+    world.lose(old.node.removeprefix("n-"))
+    respond_for(world, old.node, RESTART_GRACE_MS)
     assert world.think()
     assert len(world.placed()) == 1
 

@@ -30,6 +30,7 @@ def test_stateless_replicas_move_once_the_engine_has_had_time_to_restart(fields)
         {"mounts": (MountSpec(target="/data", source="data"),)},
         {"mounts": (MountSpec(target="/data", source="data", shared=True),)},
         {"singleton": SingletonSpec()},
+        {"ports": ()},
         {"mode": ServiceMode.GLOBAL},
         {"disconnect": DisconnectSpec(replace_after_s=None)},
         {"placement": PlacementSpec(node="a"), "deploy": {"max_unavailable": 1}},
