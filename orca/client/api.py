@@ -30,6 +30,7 @@ from orca.client.sso import SsoCalls
 from orca.client.typed_streams import Guarded, build_lines, events, line_items, log_records, sse_items
 from orca.client.volumes import VolumeCalls
 from orca.client.webhooks import WebhookCalls
+from orca.errors import InvalidRequestError
 from orca.http import Connect, Headers, HttpStream
 from orca.model.access.api_tokens_and_audit import ApiTokenView, CreateApiTokenRequest
 from orca.model.access.join_tokens_and_cas import (
@@ -74,10 +75,11 @@ from orca.model.projects.quotas import QuotaRequest, QuotasReply
 from orca.model.projects.views import ActionPlan
 from orca.model.secrets.views import DataKeyReply, SecretsChangeReply, SetSecretsRequest
 from orca.model.services.views import ServicesReply
+from orca.model.spec.service import without_reservation
 from orca.model.units import WallMs
 from orca.model.updates.following import ApplyImagesRequest, UpdatesReply
 from orca.model.updates.progress import UpdateView
-from orca.release import USER_AGENT
+from orca.release import USER_AGENT, version_numbers
 
 BLOB_TIMEOUT_S: Final = 300.0
 ROTATION_TIMEOUT_S: Final = 90.0
@@ -578,6 +580,14 @@ class NodeClient(NodeReads, CallGroup):
     ) -> R:
         # For a preview, the node may have to search the backup repository. Seeds may have to go to another node.
         timeout_s = None if request.copy is None and not request.seeds else BLOB_TIMEOUT_S
+        try:
+            return await self._call("POST", target, reply, request, is_write=is_write, timeout_s=timeout_s)
+        except InvalidRequestError:
+            # A node of 0.7.0 knows no reservation but the limits, and any Compose file with a limit has another.
+            specs = tuple(map(without_reservation, request.specs))
+            if specs == request.specs or version_numbers((await self.node()).facts.version) >= [0, 8]:
+                raise
+        request = msgspec.structs.replace(request, specs=specs)
         return await self._call("POST", target, reply, request, is_write=is_write, timeout_s=timeout_s)
 
     async def _change(self, service: ServiceId, verb: str) -> ChangeReply:
