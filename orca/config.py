@@ -375,7 +375,7 @@ class ProxySection(_Section, frozen=True):
     """Path of an HTML page shown when no route matches."""
 
     connections_per_client: int = 1024
-    """Connections allowed per client (or IPv6 prefix), out of the node's 4096. 0 means no limit.
+    """Connections allowed per client (or IPv6 prefix). 0 means no limit.
 
     Trusted proxies are exempt.
     """

@@ -26,7 +26,7 @@ from orca.model.spec.ingress import Balance, CopyProtocol, HttpsMode
 from orca.model.spec.service import Protocol
 
 SHUT_QUEUE_MAX: Final = 2048
-"""So many requests may wait for an update or a restart. It leaves half of a proxy's connections to the others."""
+"""So many requests may wait for an update or a restart. It is half of what a small host's proxy serves."""
 
 
 def is_served(record: ServiceRecord) -> bool:

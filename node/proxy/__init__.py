@@ -65,8 +65,9 @@ Route rules. A `RoutePolicy` (`route_policy`) is compiled with the table. It cov
 The fast path applies these with the same functions, including rejections and redirects. Basic auth, forward auth and
 routes that match on methods or headers take the slow path.
 
-Other modules: `server` accepts connections, `client_connection_limit` limits them per client, `shared_state` holds what
-they share, `upstream_pool` keeps idle upstream connections, `mesh_tunnels` reaches other nodes through the mesh,
-`byte_relay` relays bytes after a 101, `access_log` records requests from both paths, and `workers` runs the proxy
-in several processes. Not supported: caching, client certificates, request buffering, CONNECT and TRACE (405).
+Other modules: `server` accepts connections, `capacity` limits them per host and `client_connection_limit` per client,
+`shared_state` holds what they share, `upstream_pool` keeps idle upstream connections, `mesh_tunnels` reaches other
+nodes through the mesh, `byte_relay` relays bytes after a 101, `access_log` records requests from both paths, and
+`workers` runs the proxy in several processes. Not supported: caching, client certificates, request buffering, CONNECT
+and TRACE (405).
 """

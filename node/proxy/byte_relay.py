@@ -100,4 +100,5 @@ class _Tunnel:
         while piece := await source.take(READ_BYTES if output is None else output.piece_bytes):
             self._scope.deadline = trio.current_time() + self._idle_s
             await send(piece)
+            del piece  # or every silent tunnel would keep its last message in memory
             self._scope.deadline = trio.current_time() + self._idle_s

@@ -4,6 +4,8 @@ from typing import Final
 
 import msgspec
 
+from node.proxy.capacity import CLIENTS_MIN
+
 HOP: Final = 2
 """A farther replica is picked only if it has this many fewer requests in flight per step of distance."""
 WAKE_S: Final = 30.0
@@ -29,7 +31,7 @@ class ProxyLimits(msgspec.Struct, frozen=True, kw_only=True):
     `tunnels_idle_max`: the same for a target that is reached over the mesh, where each uses a stream.
     `refused_patience_s`: wait for a new table when all replicas refuse connections; longer than detecting a crash.
     `attempts_max`: targets tried per request.
-    `connections_max`: concurrent clients; each costs two descriptors and about 50 KiB.
+    `connections_max`: concurrent clients; a node derives it from its host (`capacity`).
     `connections_per_client`: per IPv4 address or IPv6 /64, except for trusted proxies.
     `handshake_timeout_s`: from accept to the end of the TLS handshake, which takes two round trips.
     `handshakes_max`: concurrent handshakes; beyond it, the oldest is aborted.
@@ -54,7 +56,7 @@ class ProxyLimits(msgspec.Struct, frozen=True, kw_only=True):
     tunnels_idle_max: int = 64
     refused_patience_s: float = 1.0
     attempts_max: int = 3
-    connections_max: int = 4096
+    connections_max: int = CLIENTS_MIN
     connections_per_client: int = 1024
     handshake_timeout_s: float = 10.0
     handshakes_max: int = 512

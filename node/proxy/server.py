@@ -52,6 +52,7 @@ _CLIENT_WENT_AWAY: Final = frozenset({errno.ECONNABORTED, errno.EPROTO})
 _ACCEPT_PAUSE_S: Final = 0.1
 _ACCEPTS: Final = 64
 """Connections accepted before yielding to other tasks."""
+_WARNING_PAUSE_S: Final = 600.0
 _OTHERS_FIRST_S: Final = 0.002
 _POLL_S: Final = 0.02
 _SLOW_POLL_S: Final = 0.5
@@ -96,6 +97,7 @@ class ProxyServer:
         self._traffic.pool.dial = self._dial
         self._nursery: trio.Nursery | None = None
         self._served_slowly = 0
+        self._next_warning_at = -math.inf
         self._callers = ClientConnectionLimiter(clock, self.limits.connections_per_client)
         self._has_room = trio.Event()
         self._wakeup = trio.Event()
@@ -530,9 +532,19 @@ class ProxyServer:
             self._evict_idle()
             if self._count() < self.limits.connections_max:
                 return
+            self._warn_of_full_proxy()
             self._has_room = trio.Event()
             with trio.move_on_after(EXPIRE_INTERVAL_S):
                 await self._has_room.wait()
+
+    def _warn_of_full_proxy(self) -> None:
+        if trio.current_time() >= self._next_warning_at:
+            self._next_warning_at = trio.current_time() + _WARNING_PAUSE_S
+            _log.warning(
+                "the ingress serves as many clients as it can, so new ones wait",
+                clients_max=self.limits.connections_max,
+                hint="add nodes, or raise this host's memory, limit of open files or net.netfilter.nf_conntrack_max",
+            )
 
     def _evict_idle(self) -> None:
         self._traffic.counters.evicted += self._fast_path.evict_idle()

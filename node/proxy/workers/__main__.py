@@ -79,7 +79,9 @@ class WorkerProcess:
         clock, rng = SystemClock(), random.Random()
         self._channel = channel
         self._nursery = nursery
-        self._proxy: ProxyServer = make_single_proxy(begin.config, Path(begin.directory), clock, rng)
+        self._proxy: ProxyServer = make_single_proxy(
+            begin.config, Path(begin.directory), clock, rng, processes=begin.workers
+        )
         self._proxy.set_not_found_page(begin.not_found_page)
         self._tracer = None if begin.share is None else Tracer(clock, rng, begin.share)
         if self._tracer is not None:
