@@ -61,6 +61,7 @@ class SchemaChange:
     TOKEN_SUBJECTS: Final = 8  # the audit log names an API token, and not only its ID
 
     AUTOMATIC_HTTPS: Final = 9  # every node serves the public certificate that a new domain gets without a setting
+    RESTIC_OPTIONS: Final = 9  # every node passes the repository's options to restic
     DATA_PATHS: Final = 9  # a well-known server gets a volume, into which every node moves its data
     LOG_SECRETS: Final = 9  # every member finds secrets in the logs of a worker
     STOP_ORDER: Final = 9  # a removed service keeps its address and its dependencies until its replicas have stopped

@@ -2,7 +2,7 @@
 
 import hashlib
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 import pyrage
 
@@ -55,12 +55,19 @@ def repository_password(key: str) -> str:
     return hashlib.sha256(f"orca-restic:{identity_in(key)}".encode()).hexdigest()
 
 
-def repository_access(url: str, key: str, environ: Mapping[str, str]) -> RepositoryAccess:
-    """Combine a repository with the recovery key and the credentials in `environ`. Raises InvalidRequestError."""
+def repository_access(url: str, key: str, environ: Mapping[str, str], options: Sequence[str] = ()) -> RepositoryAccess:
+    """Combine a repository with the recovery key and the credentials in `environ`. Raises InvalidRequestError.
+
+    `options` are the values of `--option`, of which an empty one asks for none.
+    """
     url = parse_repository(url).url
     credentials = {name: value for name in credential_names(url) if (value := environ.get(name, "").strip())}
     access = RepositoryAccess(
-        url=url, password=repository_password(key), recipient=recipient_of(key), credentials=credentials
+        url=url,
+        password=repository_password(key),
+        recipient=recipient_of(key),
+        credentials=credentials,
+        options=tuple(filter(None, options)) if options else None,
     )
     check_access(access)
     return access

@@ -6,7 +6,7 @@ from functools import partial
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
-from orca.cli.arguments.drill_options import DRILL_OPTIONS, check_drill_options
+from orca.cli.arguments.drill_options import DRILL_OPTIONS, RESTIC_OPTION, check_drill_options
 from orca.cli.arguments.node_options import NODE_OPTIONS, node_config
 from orca.cli.arguments.time_option import BackupSelector
 from orca.cli.parser_and_dispatch import Session, argument, first_error, option, report_error, subcommand
@@ -42,6 +42,7 @@ _INSTALL_OPTIONS = (
         metavar="N",
         help="Restore the repository's volumes once the cluster has N nodes (default: 1).",
     ),
+    RESTIC_OPTION,
     *DRILL_OPTIONS,
     option("--restore-only", is_flag=True, help="Restore the state and exit; `orca up` continues from there."),
     option(
@@ -73,8 +74,9 @@ def up_command(
     at, nodes, is_only = values.pop("at"), values.pop("restore_nodes"), values.pop("restore_only")
     is_drill, takes_over, console = values.pop("is_drill"), values.pop("takes_over"), session.console
     check_drill_options(is_restore=restore is not None, is_drill=is_drill, takes_over=takes_over)
-    if restore is None and (at or nodes is not None or is_only):
-        raise InvalidRequestError("--at, --restore-nodes and --restore-only require --restore")
+    restic_options = values.pop("restic_options")
+    if restore is None and (at or restic_options or nodes is not None or is_only):
+        raise InvalidRequestError("--at, --option, --restore-nodes and --restore-only require --restore")
     if (is_only and is_installed) or (nodes is not None and nodes < 1):
         raise InvalidRequestError("--restore-only excludes --install, and --restore-nodes must be at least 1")
     _check_unit_name(unit_name, is_installed=is_installed)
@@ -89,6 +91,7 @@ def up_command(
             file=restore,
             read_key=partial(read_recovery_key, session.console, recovery_key_file),
             read_environment=lambda: session.console.environ,
+            restic_options=restic_options,
             at=at or "",
             nodes=nodes or 1,
             is_drill=is_drill,

@@ -88,6 +88,8 @@ async def restore_cluster(
         backup, repository = await fetch_state(replace(options, file=url), key, blobs, directory.path / "restoring")
     elif options.at:
         raise InvalidRequestError(f"--at selects a backup in a repository, and {options.file} is not one")
+    elif options.restic_options:
+        raise InvalidRequestError(f"--option is for a repository, and {options.file} is not one")
     else:
         backup, repository = await trio.to_thread.run_sync(read_backup, path, key, take), None
     await _check_original(config, options, backup, repository, clock)

@@ -53,6 +53,7 @@ class RepositoryEndpoints:
         errors=_ERRORS,
     )
     async def set_repository(self, call: Call[NoQuery, RepositoryRequest]) -> RepositoryReply:
+        self.operations.check_supported(call.body)
         url = "" if call.body.access is None else call.body.access.url
         forwarded = await self._forward(call, lambda to: to.configure(call.body), url)
         return forwarded or await self.operations.configure(call.body, call.author)

@@ -5,6 +5,14 @@ from typing import Final
 from orca.cli.parser_and_dispatch import option
 from orca.model.backups.drill import TAKE_OVER
 
+RESTIC_OPTION: Final = option(
+    "--option",
+    "-o",
+    "restic_options",
+    multiple=True,
+    metavar="KEY=VALUE",
+    help="Option for restic to open the repository with, such as s3.bucket-lookup=dns (repeatable).",
+)
 DRILL_OPTIONS: Final = (
     option(
         "--drill", "is_drill", is_flag=True, help="Rehearse the restore, without affecting the original or the outside."

@@ -4,7 +4,7 @@ from typing import Final
 
 import asyncclick as click
 
-from orca.cli.arguments.drill_options import DRILL_OPTIONS, check_drill_options
+from orca.cli.arguments.drill_options import DRILL_OPTIONS, RESTIC_OPTION, check_drill_options
 from orca.cli.arguments.time_option import HOURS, BackupSelector, DurationOrNumber
 from orca.cli.parser_and_dispatch import Session, argument, option, subcommand, yes_option
 
@@ -47,6 +47,7 @@ SETUP_OPTIONS: Final = (
         metavar="FILE",
         help="File with the recovery key for --restore (default: $ORCA_RECOVERY_KEY, or prompt).",
     ),
+    RESTIC_OPTION,
     *DRILL_OPTIONS,
     *SETUP_OPTIONS,
     more=(
@@ -73,6 +74,7 @@ def init_command(  # noqa: PLR0913, PLR0917 - one for each option
     is_confirmed: bool,
     is_drill: bool,
     takes_over: bool,
+    restic_options: tuple[str, ...],
     **source: str | None,
 ) -> None:
     """Create a cluster."""
@@ -102,11 +104,12 @@ def init_command(  # noqa: PLR0913, PLR0917 - one for each option
             source["restore"],
             source["at"] or "",
             source["recovery_key_file"],
+            restic_options=restic_options,
             is_drill=is_drill,
             takes_over=takes_over,
         )
-    elif any(source.values()):
-        raise InvalidRequestError("--at and --recovery-key-file require --restore")
+    elif restic_options or any(source.values()):
+        raise InvalidRequestError("--at, --option and --recovery-key-file require --restore")
     options = HostOptions(advertise, public_addresses, {} if witness is None else {witness: True})
     init_cluster(
         session.console,

@@ -29,15 +29,24 @@ class ClusterRestore:
     secrets: dict[str, str] = field(repr=False)
     is_drill: bool = False
     takes_over: bool = False
+    restic_options: tuple[str, ...] = ()
 
     @classmethod
     def read(
-        cls, console: Console, url: str, at: str, key_file: str | None, *, is_drill: bool, takes_over: bool
+        cls,
+        console: Console,
+        url: str,
+        at: str,
+        key_file: str | None,
+        *,
+        restic_options: tuple[str, ...],
+        is_drill: bool,
+        takes_over: bool,
     ) -> ClusterRestore:
         """Collect the key and the credentials before any host changes. Raises InvalidRequestError."""
         key = read_recovery_key(console, key_file)
-        access = repository_access(url, key, console.environ)
-        return cls(access.url, at, access.credentials | {KEY_ENV: key}, is_drill, takes_over)
+        access = repository_access(url, key, console.environ, restic_options)
+        return cls(access.url, at, access.credentials | {KEY_ENV: key}, is_drill, takes_over, access.options or ())
 
     @property
     def source(self) -> list[str]:
@@ -50,7 +59,8 @@ class ClusterRestore:
         """Restore the state on the first host. Ask if it finds the original alive; `--yes` is no response to that."""
 
         def attempt(*flags: str) -> str:
-            return host.call(enrollment.restore_state, *node, hosts, self.source, self.secrets, list(flags))
+            options = [f"--option={option}" for option in self.restic_options]
+            return host.call(enrollment.restore_state, *node, hosts, self.source, self.secrets, [*options, *flags])
 
         try:
             warnings = attempt(*[TAKE_OVER] * self.takes_over)

@@ -11,12 +11,16 @@ _Patterns = Annotated[tuple[Annotated[str, msgspec.Meta(max_length=200)], ...], 
 
 
 class RepositoryAccess(msgspec.Struct, frozen=True, kw_only=True):
-    """All that opens a repository. `password` is derived from the recovery key, whose public part is `recipient`."""
+    """All that opens a repository. `password` is derived from the recovery key, whose public part is `recipient`.
+
+    `options` are restic's, each as `KEY=VALUE`. Null keeps those that the cluster has for the same `url`.
+    """
 
     url: str
     password: str
     recipient: str
     credentials: dict[str, str] = {}
+    options: tuple[str, ...] | None = None
 
     def __repr__(self) -> str:
         return f"RepositoryAccess({self.url})"

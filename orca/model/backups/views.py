@@ -176,6 +176,7 @@ class RestoreOptions(msgspec.Struct, frozen=True, kw_only=True):
     file: str
     read_key: Callable[[], str]
     read_environment: Callable[[], Mapping[str, str]] = dict
+    restic_options: tuple[str, ...] = ()
     at: str = ""
     nodes: int = 1
     is_drill: bool = False

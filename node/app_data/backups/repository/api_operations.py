@@ -13,6 +13,8 @@ from consensus.state.commands import ChangeSettings
 from consensus.state.commands.backups import RecordRestoreProgress, SetBackupRepository
 from consensus.state.queries.backups import item_name
 from consensus.state.records.backup_repository import RepositorySettings
+from consensus.state.schema import explain_unfinished_upgrade
+from consensus.state.schema_changes import SchemaChange
 from node.app_data.backups.destination_checks import is_off_hosts
 from node.app_data.backups.repository.catalog import VOLUME, Catalog, Manifest, Part
 from node.app_data.backups.repository.peer_rpc import WriteVolume
@@ -24,7 +26,7 @@ from node.app_data.backups.repository.wal_archive import WalArchive, lineage
 from node.app_data.backups.restore_target import replaced_node
 from node.app_data.backups.volumes import VolumeBackups
 from orca.backups.repository_address import parse_repository
-from orca.errors import ConflictError, InvalidRequestError, NotFoundError
+from orca.errors import ConflictError, InvalidRequestError, NotAvailableError, NotFoundError
 from orca.model.access.roles_and_ca_states import Author
 from orca.model.backups.repository import (
     RepositoryAccess,
@@ -75,12 +77,27 @@ class RepositoryOperations:
             is_new = known is None or known.settings.url != access.url
             if is_new and known is not None and known.restore is not None:
                 raise ConflictError("the cluster is being restored", hint="wait, or run `orca backup restore --cancel`")
+            if access.options is None and not is_new:
+                access = replace(access, options=self._stored_options())
             await self._open(access, may_create=is_new)
             changes |= {"url": access.url, "is_off_hosts": await is_off_hosts(access.url, self._proposer.state)}
             await self._store(access, by)
         settings = replace(RepositorySettings(url="") if known is None else known.settings, **changes)
         await self._proposer.commit(replace(command, settings=settings))
         return self.show()
+
+    def check_supported(self, request: RepositoryRequest) -> None:
+        """Raise NotAvailableError for options while a node of the previous release could run restic without them."""
+        state = self._proposer.state
+        if request.access is not None and request.access.options and state.schema < SchemaChange.RESTIC_OPTIONS:
+            raise NotAvailableError(explain_unfinished_upgrade(state, SchemaChange.RESTIC_OPTIONS))
+
+    def _stored_options(self) -> tuple[str, ...] | None:
+        """Return the options of the present repository, so that renewing its credentials keeps them."""
+        try:
+            return self._runner.restic().access.options
+        except ConflictError, NotAvailableError:
+            return None  # a change of the repository was interrupted, and this one repairs it
 
     async def _open(self, access: RepositoryAccess, *, may_create: bool) -> None:
         if access.recipient != self._proposer.state.settings.backup_recipient:

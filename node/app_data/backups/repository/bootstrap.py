@@ -67,7 +67,7 @@ async def fetch_state(
     options: RestoreOptions, key: str, blobs: BlobStore, scratch: Path
 ) -> tuple[Backup, RepositorySource]:
     """Read the selected backup's state, and store its blobs. Raises OrcaError."""
-    access = repository_access(options.file, key, options.read_environment())
+    access = repository_access(options.file, key, options.read_environment(), options.restic_options)
     restic = ReadOnlyRestic(access, None)
     catalog = await restic.catalog()
     manifest = catalog.select(options.at)

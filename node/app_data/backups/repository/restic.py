@@ -173,9 +173,10 @@ class Restic:
         env = {name: value for name, value in os.environ.items() if name.upper() in _INHERITED}
         env |= {name: value for name, value in access.credentials.items() if name.startswith("AWS_")}
         env |= {"RESTIC_REPOSITORY": access.url, "RESTIC_PASSWORD": access.password, "RESTIC_PROGRESS_FPS": "0.00001"}
+        options = (f"--option={option}" for option in access.options or ())
         with ExitStack() as files, unwrap_single_exception():
             async with helper_process(
-                ("restic", *self._cache, *_ssh_options(access, files), *arguments),
+                ("restic", *self._cache, *options, *_ssh_options(access, files), *arguments),
                 start_error=lambda why: NotAvailableError(f"cannot run restic: {why}; install restic 0.14 or later"),
                 stop=_interrupt,
                 stderr=subprocess.PIPE,

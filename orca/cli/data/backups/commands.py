@@ -2,6 +2,7 @@
 
 from typing import TYPE_CHECKING, Any, Final
 
+from orca.cli.arguments.drill_options import RESTIC_OPTION
 from orca.cli.arguments.name_completion import complete_member, complete_service
 from orca.cli.arguments.time_option import HOURS, BackupSelector
 from orca.cli.command_group import CommandGroup
@@ -59,6 +60,7 @@ async def _ls(session: Session, volume: str) -> None:
     option("--keep-weekly", type=int, metavar="N", help="Also keep one for each of N weeks (default: 4)."),
     option("--exclude", multiple=True, metavar="PATTERN", help="Volumes to leave out (repeatable; '' for none)."),
     option("--no-start", multiple=True, metavar="PATTERN", help="Services that verify must not start (repeatable)."),
+    RESTIC_OPTION,
     _KEY_FILE,
     confirm=lambda url, **_: "Stop making backups to the repository?" if url == "off" else "",
     examples=["orca backup repository s3:https://s3.example.com/backups", "orca backup repository --every 6h"],
@@ -67,7 +69,8 @@ async def _repository(session: Session, url: str, **flags: Any) -> int:
     """Show or set the restic repository.
 
     URL is s3:..., sftp:... or /PATH. The credentials are read from $AWS_ACCESS_KEY_ID and $AWS_SECRET_ACCESS_KEY, or
-    $ORCA_SFTP_KEY and $ORCA_SFTP_KNOWN_HOSTS. An interval without a unit is in hours. `off` deletes no backup.
+    $ORCA_SFTP_KEY and $ORCA_SFTP_KNOWN_HOSTS. The same URL keeps its options unless you give others, or '' for none.
+    An interval without a unit is in hours. `off` deletes no backup.
     """
     from orca.cli.data.backups.repository import configure
 

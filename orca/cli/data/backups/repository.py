@@ -41,15 +41,16 @@ async def configure(session: Session, url: str, flags: dict[str, Any]) -> int:
     changes |= {name: tuple(filter(None, flags[name])) for name in ("exclude", "no_start") if flags[name]}
     if url == "off" and changes:
         raise InvalidRequestError("`orca backup repository off` takes no settings")
+    if flags["restic_options"] and url in {"", "off"}:
+        raise InvalidRequestError("--option needs the repository's URL", hint="repeat the URL, with its credentials")
     async with session.client(timeout_s=WORK_TIMEOUT_S) as client:
         calls = client.about_backups.repository
         if url not in {"", "off"}:
             parse_repository(url)
             if not (await client.about_backups.list()).recipient:
                 raise ConflictError("a repository needs a recovery key", hint="create one with `orca backup key --new`")
-            changes["access"] = repository_access(
-                url, await _read_key(session, flags["recovery_key_file"]), console.environ
-            )
+            key = await _read_key(session, flags["recovery_key_file"])
+            changes["access"] = repository_access(url, key, console.environ, flags["restic_options"])
         if changes:
             reply = await calls.configure(RepositoryRequest(**changes))
         else:

@@ -271,6 +271,32 @@ def test_s3_needs_explicit_credentials():
         repository_access("s3:s3.example.com/b", make_recovery_key()[0], {"AWS_ACCESS_KEY_ID": "id"})
 
 
+@pytest.mark.parametrize(
+    ("url", "option", "reason"),
+    [
+        ("sftp:nas:/orca", "sftp.command=sh", "not allowed"),
+        ("sftp:nas:/orca", "sftp.args=-oProxyCommand=sh", "not allowed"),
+        ("sftp:nas:/orca", "SFTP.Command=sh", "invalid option"),
+        ("sftp:nas:/orca", " sftp.command=sh", "invalid option"),
+        ("sftp:nas:/orca", "sftp.connections=2,sftp.args=-v", "invalid option"),
+        ("sftp:nas:/orca", "rclone.program=sh", "options begin with `sftp.`"),
+        ("/mnt/orca", "s3.bucket-lookup=dns", "options begin with `local.`"),
+        ("/mnt/orca", "--password-command=sh", "invalid option"),
+        ("/mnt/orca", "local.connections", "KEY=VALUE"),
+    ],
+)
+def test_option_that_could_run_a_program_or_has_no_effect_is_rejected(url, option, reason):
+    with pytest.raises(InvalidRequestError, match=reason):
+        repository_access(url, make_recovery_key()[0], {}, [option])
+
+
+def test_options_are_kept_unless_others_or_none_are_asked_for():
+    key = make_recovery_key()[0]
+    assert repository_access("/mnt/orca", key, {}).options is None
+    assert repository_access("/mnt/orca", key, {}, [""]).options == ()
+    assert repository_access("sftp:nas:/orca", key, {}, ["sftp.connections=2"]).options == ("sftp.connections=2",)
+
+
 def test_backups_from_a_clock_that_was_ahead_do_not_push_out_later_ones():
     catalog = Catalog([*backup(1), *backup(2), *backup(3), *backup(9000), *backup(9001)])
     assert set(expired(catalog, catalog.find("b3"), replace(ONLY_LAST, keep=2), "")) == {"b1", "p1"}
