@@ -95,6 +95,12 @@ def test_scheduled_backup_is_verified(node, repository, known):
     known.first = made["id"]
 
 
+def test_options_reach_restic(node, repository):
+    assert "local.nonsense is not known" in backup(node, "repository", str(repository), "-o", "local.nonsense=1").err
+    assert "needs the repository's URL" in backup(node, "repository", "-o", "local.connections=1").err
+    backup(node, "repository", str(repository), "-o", "local.connections=1").good()
+
+
 def test_hanging_and_failing_command_does_not_stop_the_repository(node, gate):
     until(gate.with_suffix(".waiting").exists, "the command runs", 60)
     assert backup(node, "now", "--json").good().json()["made"]["is_complete"]
@@ -169,6 +175,10 @@ def test_interrupted_restore_onto_a_blank_node_continues(node, repository, known
     node.options += ("--restore", str(repository), "--recovery-key-file", str(node.directory / "key"))
     assert f"--at {known.first}" in node.run_up().err
     node.file("key", known.key)
+    options = node.options
+    node.options = (*options, "--option", "local.nonsense=1")
+    assert "local.nonsense is not known" in node.run_up().err
+    node.options = options
     options, node.options = node.options, (*node.options, "--restore-only")
     node.run_up().good()
     node.options, away = options, repository.rename(repository.with_name("away"))

@@ -4,11 +4,11 @@ import random
 
 import pytest
 
+from node.core.clock.real_clock import SystemClock
 from node.proxy import setup
 from node.proxy.access.client_connection_limit import CLIENTS_MAX, ClientConnectionLimiter
 from node.proxy.capacity import clients_max
 from orca.config import ProxySection
-from orca.timing.clock_rng_ids import SystemClock
 
 GIB = 2**30
 SYSTEMD_FILES = 524_288
