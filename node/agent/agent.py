@@ -378,7 +378,7 @@ class Agent:
             pool_metrics=self._workloads.failover.driver.metrics,
             largest_volumes=self._workloads.failover.largest_volumes,
             backup_findings=backups.findings,
-            engine_root=None if runtimes.docker is None else runtimes.docker.data_root,
+            engine_directories=tuple if runtimes.docker is None else runtimes.docker.storage_directories,
             network=self._network,
             token_guard=authenticator.limiter,
             trusts_all_local_users=authenticator.loopback is LoopbackTrust.EVERYONE,

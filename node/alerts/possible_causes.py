@@ -135,7 +135,7 @@ def _marker_causes(finding: Finding) -> list[PossibleCause]:
             return [observed(text, "its last attempt said so", "orca webhook ls") for text in named][:1]
         case AlertRule.OUT_OF_MEMORY | AlertRule.MEMORY_PRESSURE:
             return [msgspec.structs.replace(one, kind=_K.OUT_OF_MEMORY) for one in _common_causes(finding)]
-        case AlertRule.DISK_PRESSURE if "inode_free_share" in finding.figures:
+        case AlertRule.DISK_PRESSURE if {"inode_free_share", "engine_inode_free_share"}.intersection(finding.figures):
             text = "many small files have used up its inodes"
             return [observed(text, "few inodes are free", "orca doctor", _K.DISK_FULL)]
         case AlertRule.DISK_PRESSURE if (

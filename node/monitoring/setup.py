@@ -63,7 +63,7 @@ class Monitored:
     pool_metrics: Callable[[], dict[str, float]]
     largest_volumes: Callable[[bool], Awaitable[tuple[str, VolumeSize | None]]]
     backup_findings: Callable[[], Awaitable[list[Finding]]]
-    engine_root: Callable[[], Awaitable[str]] | None
+    engine_directories: Callable[[], tuple[str, ...]]
     network: Network
     token_guard: TokenFailureCounts
     trusts_all_local_users: bool
@@ -91,7 +91,13 @@ class Monitoring:
         self.events = EventQueries(local_events, cluster.peers, cluster.reader)
         store = SeriesStore(context.environment, trusts_clock=lambda: not is_in_doubt(clock))
         host = HostMetrics(
-            context.data_path, context.environment, credentials, clock, monitored.gpus.metrics, monitored.pool_metrics
+            context.data_path,
+            context.environment,
+            credentials,
+            clock,
+            monitored.gpus.metrics,
+            monitored.pool_metrics,
+            engine_directories=monitored.engine_directories,
         )
         self._clock_watch = ClockWatch(clock, context.environment, cluster.peers, lambda: replica.state)
         silent_failures = SilentFailures(lambda: replica.state, context.observed, clock)
@@ -126,7 +132,7 @@ class Monitoring:
             credentials,
             cluster.membership,
             facts=lambda: cluster.local_node.facts,
-            engine_root=monitored.engine_root,
+            engine_directories=monitored.engine_directories,
             names_problem=lambda: "" if network.discovery is None else network.discovery.problem,
             trusts_all_local_users=monitored.trusts_all_local_users,
             possible_relays=monitored.possible_relays,

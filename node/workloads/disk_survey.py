@@ -15,6 +15,7 @@ from consensus.state.records.volume_transfers import Cleanup
 from node.app_data.backups.coverage import mounts_by_volume
 from node.app_data.failover.setup import Failover
 from node.app_data.volumes.transfer.local_volumes import disk_usage, on_disk
+from node.core.host.disks import other_disks
 from node.runtime.docker.image.inventory import ImageInventory
 from node.workloads.log_archive.store import DIRECTORY_NAME as LOG_ARCHIVE
 from orca.errors import OrcaError
@@ -37,6 +38,7 @@ class DiskSurvey:
     state: Callable[[], ClusterState]
     failover: Failover
     images: ImageInventory | None
+    engine_directories: Callable[[], tuple[str, ...]]
 
     async def run(self) -> DiskReply:
         """Measure all parts at once."""
@@ -51,8 +53,14 @@ class DiskSurvey:
 
         usage.sort(key=lambda one: (-(one.size_bytes or 0), one.kind.value, one.name))
         disk = await on_disk(shutil.disk_usage, self.data_path)
+        engine_disks = await on_disk(other_disks, self.data_path, self.engine_directories())
         return DiskReply(
-            name=self.name, path=str(self.data_path), total_bytes=disk.total, free_bytes=disk.free, usage=tuple(usage)
+            name=self.name,
+            path=str(self.data_path),
+            total_bytes=disk.total,
+            free_bytes=disk.free,
+            usage=tuple(usage),
+            engine_disks=engine_disks,
         )
 
     async def _volumes(self) -> list[Usage]:

@@ -22,14 +22,10 @@ RECOVERY_FACTOR: Final = 8
 
 async def watch_host_disks(node: LocalNode, data_path: Path, docker: DockerRuntime) -> None:
     """Keep the node's `disk_problem` current until cancelled."""
-    engine_root = ""
     while True:
         await trio.sleep(DISK_CHECK_S)
-        if not engine_root and docker.state().is_available:
-            engine_root = await docker.data_root()
-
         factor = RECOVERY_FACTOR if node.facts.disk_problem else 1
-        paths = (str(data_path), engine_root)
+        paths = (str(data_path), *docker.storage_directories())
         problem = await trio.to_thread.run_sync(disk_problem, paths, factor, abandon_on_cancel=True)
         if problem != node.facts.disk_problem:
             node.update(disk_problem=problem)

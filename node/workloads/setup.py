@@ -229,6 +229,7 @@ class Workloads:
             state=lambda: cluster.replica.state,
             failover=self.failover,
             images=None if docker is None else docker.inventory,
+            engine_directories=tuple if docker is None else docker.storage_directories,
         )
         return Feature(
             routes=routes_of(

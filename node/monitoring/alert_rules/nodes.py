@@ -17,6 +17,10 @@ def _while_set(figure: str, text: str, severity: Severity = Severity.WARNING) ->
     return (ThresholdRule(figure=figure, warn=1.0, clear=0.5, hold_s=10.0, calm_s=3.0, severity=severity, text=text),)
 
 
+def _low_disk(figure: str, text: str) -> ThresholdRule:
+    return ThresholdRule(figure=figure, warn=0.1, clear=0.13, error=0.03, is_low=True, error_hold_s=0.0, text=text)
+
+
 RULES: Final = (
     RuleSpec(
         rule=AlertRule.RUNTIME_DOWN,
@@ -189,24 +193,10 @@ RULES: Final = (
         rule=AlertRule.DISK_PRESSURE,
         subject=SubjectKind.NODE,
         thresholds=(
-            ThresholdRule(
-                figure="disk_free_share",
-                warn=0.1,
-                clear=0.13,
-                error=0.03,
-                is_low=True,
-                error_hold_s=0.0,
-                text="{percent} of the space free on its data disk",
-            ),
-            ThresholdRule(
-                figure="inode_free_share",
-                warn=0.1,
-                clear=0.13,
-                error=0.03,
-                is_low=True,
-                error_hold_s=0.0,
-                text="{percent} of the inodes free on its data disk",
-            ),
+            _low_disk("disk_free_share", "{percent} of the space free on its data disk"),
+            _low_disk("inode_free_share", "{percent} of the inodes free on its data disk"),
+            _low_disk("engine_disk_free_share", "{percent} of the space free on a disk of Docker or containerd"),
+            _low_disk("engine_inode_free_share", "{percent} of the inodes free on a disk of Docker or containerd"),
             ThresholdRule(
                 figure="pool_free_share",
                 warn=0.05,

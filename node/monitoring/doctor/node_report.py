@@ -1,8 +1,7 @@
 """Build this node's doctor report and the list of peers to probe."""
 
 import os
-import shutil
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from pathlib import Path
 
 import msgspec
@@ -14,6 +13,7 @@ from gossip.driver import split_host_port
 from gossip.swim_and_serf_messages import Address
 from node.cluster.membership import Membership
 from node.cluster.pki.tls_credentials import NodeCredentials
+from node.core.host.disks import disks_of
 from node.core.network.listen_addresses import join_host_port
 from node.mesh.driver import Mesh, MeshAddress
 from node.monitoring.doctor.driver import Doctor, ProbeTarget
@@ -21,7 +21,7 @@ from node.store.lmdb_environment import Environment
 from node.store.raft_log_file import SPARE_BYTES
 from orca.config import GOSSIP_PORT
 from orca.model.ids import NodeId
-from orca.model.monitoring.doctor import DiskView, HostReport, ModelReport, NodeReport, TunnelReport
+from orca.model.monitoring.doctor import HostReport, ModelReport, NodeReport, TunnelReport
 from orca.model.nodes.container_engine import ContainerEngine
 from orca.model.nodes.facts import NodeFacts
 from orca.model.nodes.members import MemberView
@@ -31,7 +31,7 @@ from orca.version import VERSION
 
 
 class ReportBuilder:
-    """Builds a fresh report per request. `facts` returns the current facts; `engine_root` is Docker's data root.
+    """Builds a fresh report per request. `facts` returns the current facts; `engine_directories` are Docker's.
 
     `names_problem` returns the reason why service discovery is limited to this host, if it is.
     `trusts_all_local_users` is whether every loopback client of the API is an admin. The API keeps `possible_relays`
@@ -46,7 +46,7 @@ class ReportBuilder:
         membership: Membership,
         *,
         facts: Callable[[], NodeFacts],
-        engine_root: Callable[[], Awaitable[str]] | None = None,
+        engine_directories: Callable[[], tuple[str, ...]] = tuple,
         names_problem: Callable[[], str] = str,
         trusts_all_local_users: bool = False,
         possible_relays: Sequence[str] = (),
@@ -57,7 +57,7 @@ class ReportBuilder:
         self._credentials = credentials
         self._facts = facts
         self._membership = membership
-        self._engine_root = engine_root
+        self._engine_directories = engine_directories
         self._names_problem = names_problem
         self._trusts_all_local_users = trusts_all_local_users
         self._possible_relays = possible_relays
@@ -65,10 +65,9 @@ class ReportBuilder:
 
     async def make(self) -> NodeReport:
         """Return the report, without links."""
-        root = "" if self._engine_root is None else await self._engine_root()
-        return await trio.to_thread.run_sync(self._make, root)
+        return await trio.to_thread.run_sync(self._make)
 
-    def _make(self, engine_root: str) -> NodeReport:
+    def _make(self) -> NodeReport:
         facts, usage = self._facts(), self._environment.usage()
         life = self._credentials.lifetime()
         return NodeReport(
@@ -77,7 +76,7 @@ class ReportBuilder:
             version=VERSION,
             at_ms=WallMs(0),
             runtimes=facts.runtimes,
-            disks=tuple(disks_of(str(self._data_path), engine_root)),
+            disks=tuple(disks_of(str(self._data_path), *self._engine_directories())),
             store_bytes=usage.used_bytes,
             store_bytes_max=usage.limit_bytes,
             certificate_starts_at_ms=life.not_before_ms,
@@ -101,19 +100,6 @@ def _space_problem(path: Path) -> str:
         return f"cannot read {path}: {error.strerror}"
     blocks = disk.f_bfree if os.geteuid() == 0 else disk.f_bavail
     return f"the disk holding {path} is full" if disk.f_blocks and blocks * disk.f_frsize < SPARE_BYTES else ""
-
-
-def disks_of(*paths: str) -> Iterator[DiskView]:
-    """Yield each distinct disk that holds one of `paths`, skipping inaccessible paths. Blocks."""
-    seen: list[int] = []
-    for path in filter(None, paths):
-        try:
-            device, disk = Path(path).stat().st_dev, shutil.disk_usage(path)
-        except OSError:
-            continue
-        if device not in seen:
-            seen.append(device)
-            yield DiskView(path=path, free_bytes=disk.free, total_bytes=disk.total)
 
 
 def probe_targets(

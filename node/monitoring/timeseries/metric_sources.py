@@ -13,6 +13,7 @@ from consensus.driver import ReplicaDriver
 from node.cluster.membership.suspicion_reporting import SuspicionFilter
 from node.cluster.pki.tls_credentials import NodeCredentials
 from node.cluster.setup import ClusterServices
+from node.core.host.disks import other_disks
 from node.core.ingress.public_address.views import Nodes, address_failures
 from node.store.event_recorder import EventRecorder
 from node.store.lmdb_environment import Environment
@@ -39,7 +40,10 @@ class HostMetrics:
         clock: Clock,
         gpus: Callable[[], Mapping[str, float]],
         pool: Callable[[], Mapping[str, float]] = dict,
+        *,
+        engine_directories: Callable[[], tuple[str, ...]] = tuple,
     ) -> None:
+        self._engine_directories = engine_directories
         self._gpus = gpus
         self._pool = pool
         self._data_path = data_path
@@ -66,6 +70,7 @@ class HostMetrics:
             "disk_free_share": disk.free / disk.total if disk.total else 1.0,
             "store_share": usage.used_bytes / usage.limit_bytes,
             **self._pool(),
+            **engine_disk_metrics(self._data_path, self._engine_directories()),
         }
         if inodes.f_files:
             found["inode_free_share"] = inodes.f_favail / inodes.f_files
@@ -73,6 +78,17 @@ class HostMetrics:
             left_ms = life.not_after_ms - self._clock.wall()
             found["certificate_left_share"] = left_ms / max(1, life.not_after_ms - life.not_before_ms)
         return found
+
+
+def engine_disk_metrics(data_path: Path, directories: tuple[str, ...]) -> dict[str, float]:
+    """Return the lowest free shares of the engine's disks; none if it has only the disk of `data_path`. Blocks."""
+    disks = [disk for disk in other_disks(data_path, directories) if disk.total_bytes]
+    counts = [os.statvfs(disk.path) for disk in disks]
+    shares = {
+        "engine_disk_free_share": [disk.free_bytes / disk.total_bytes for disk in disks],
+        "engine_inode_free_share": [inodes.f_favail / inodes.f_files for inodes in counts if inodes.f_files],
+    }
+    return {name: min(values) for name, values in shares.items() if values}
 
 
 class NodeMetrics:

@@ -49,6 +49,7 @@ from node.runtime.docker.engine.response_parser import (
     read_version,
 )
 from node.runtime.docker.engine.sdk_threads import SdkPool
+from node.runtime.docker.engine.storage_directories import storage_directories
 from node.runtime.docker.engine.trial_container import TrialContainer
 from node.runtime.docker.errors import DockerApiError, as_error
 from node.runtime.docker.image.context_tree import ContextTree
@@ -168,7 +169,9 @@ class DockerRuntime:
         self._volumes = Volumes(cluster, self.calls, engine_name)
         self.compose = ComposeProjects(self.calls)
         self.inventory = ImageInventory(self._engine, self.calls, cluster, node)
-        durability = ImageDurability(self.data_root, None if spool_dir is None else spool_dir / "fetching-images")
+        durability = ImageDurability(
+            self.storage_directories, None if spool_dir is None else spool_dir / "fetching-images"
+        )
         self.images = Images(self._engine, self.calls, self.inventory, durability)
         self.movable_images = ImageTransfer(self._engine, self.calls, durability)
         self.volume_data = DockerVolumeData(
@@ -185,6 +188,7 @@ class DockerRuntime:
         self.files = ContainerFiles(self._engine, self._require)
         self.keeper: LayerKeeper | None = None
         self._engine_root = ""
+        self._storage_directories: tuple[str, ...] = ()
         self._oom_log = KernelOomLog()
         self._samples = StatsSampler(self._engine)
         self._watch = EngineWatch(self._engine, instance_filter(cluster, node))
@@ -296,6 +300,8 @@ class DockerRuntime:
             information = await self.system_info()
             missing = missing_capabilities(information)
             self._engine_root = str(information.get("DockerRootDir", "/var/lib/docker"))
+            found = await trio.to_thread.run_sync(storage_directories, information, abandon_on_cancel=True)
+            self._storage_directories = found or self._storage_directories
             await self._watch.follow(synced, handle)
         except EngineLostError as error:
             return was_up, f"lost the connection to Docker at {url}: {error.reason}"
@@ -444,9 +450,9 @@ class DockerRuntime:
 
     # ---- changes
 
-    async def data_root(self) -> str:
-        """Return the engine's data directory, or empty if it is unknown."""
-        return str((await self.system_info()).get("DockerRootDir", ""))
+    def storage_directories(self) -> tuple[str, ...]:
+        """Return where the engine keeps its data, as of the last connection to it."""
+        return self._storage_directories
 
     async def firewall_backend(self) -> str:
         """Return the engine's firewall backend, such as "iptables" or "nftables+firewalld"; empty if it is unknown."""

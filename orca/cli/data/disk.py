@@ -68,6 +68,9 @@ def _show(reply: DiskReply, console: Console) -> None:
     used, total = format_bytes(reply.total_bytes - reply.free_bytes), format_bytes(reply.total_bytes)
     listed = format_bytes(sum(one.size_bytes or 0 for one in reply.usage))
     console.line(clean(f"{reply.name}: {used} of {total} in use on the disk of {reply.path}; {listed} listed"), "bold")
+    for disk in reply.engine_disks:
+        used, total = format_bytes(disk.total_bytes - disk.free_bytes), format_bytes(disk.total_bytes)
+        console.line(clean(f"{reply.name}: {used} of {total} in use on the disk of {disk.path}"), "bold")
     rows = [
         (
             clean(f"{one.kind.value} {one.name}".strip()),

@@ -4,6 +4,8 @@ import enum
 
 import msgspec
 
+from orca.model.monitoring.doctor import DiskView
+
 
 class UsageKind(enum.Enum):
     """A kind of data on a node."""
@@ -30,10 +32,14 @@ class Usage(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class DiskReply(msgspec.Struct, frozen=True, kw_only=True):
-    """The `usage` of the node `name`, largest first, and the disk that has its data directory `path`."""
+    """The `usage` of the node `name`, largest first, and the disk that has its data directory `path`.
+
+    `engine_disks` are the other disks on which Docker or containerd keep images, containers and volumes.
+    """
 
     name: str
     path: str
     total_bytes: int
     free_bytes: int
     usage: tuple[Usage, ...]
+    engine_disks: tuple[DiskView, ...] = ()

@@ -7,10 +7,9 @@ that an earlier daemon left means that the image, or some of its layers, must be
 
 import hashlib
 import os
-from collections.abc import AsyncGenerator, Awaitable, Callable
+from collections.abc import AsyncGenerator, Callable
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
-from typing import Final
 
 import structlog
 import trio
@@ -18,15 +17,14 @@ import trio
 from node.runtime.volume_directory import sync_file_system, write_durably
 
 _log = structlog.get_logger("orca.docker")
-_CONTAINERD_ROOT: Final = "/var/lib/containerd"
-"""Where the layers are if the engine uses the image store of the system's containerd."""
 
 
 class ImageDurability:
-    """`data_root` returns the engine's directory. Without `markers`, interrupted fetches go unnoticed."""
+    """`directories` returns those of the engine. Without `markers`, interrupted fetches go unnoticed."""
 
-    def __init__(self, data_root: Callable[[], Awaitable[str]], markers: Path | None) -> None:
-        self._data_root, self._markers = data_root, markers
+    def __init__(self, directories: Callable[[], tuple[str, ...]], markers: Path | None) -> None:
+        self._directories = directories
+        self._markers = markers
         self._interrupted: set[str] = set()
         if markers is not None:
             with suppress(OSError):
@@ -34,7 +32,7 @@ class ImageDurability:
 
     async def sync(self) -> None:
         """Write the engine's images to disk."""
-        roots = [Path(root) for root in (await self._data_root(), _CONTAINERD_ROOT) if root]
+        roots = [Path(root) for root in self._directories()]
         try:
             await trio.to_thread.run_sync(_sync, roots, abandon_on_cancel=True)
         except OSError as error:

@@ -100,6 +100,8 @@ def test_every_metric_has_a_rule_and_every_rule_states_its_thresholds() -> None:
     assert views[AlertRule.DISK_PRESSURE].fires == (
         "when disk_free_share is at most 0.1 for 1m (error at 0.03); "
         "when inode_free_share is at most 0.1 for 1m (error at 0.03); "
+        "when engine_disk_free_share is at most 0.1 for 1m (error at 0.03); "
+        "when engine_inode_free_share is at most 0.1 for 1m (error at 0.03); "
         "when pool_free_share is at most 0.05 for 1m"
     )
     assert views[AlertRule.CLOCK_SKEW].ends == "when clock_offset_s is below 1; with `orca alerts resolve`"

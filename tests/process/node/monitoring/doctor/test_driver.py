@@ -13,10 +13,10 @@ import trio
 from gossip.codec import Keyring, PacketCodec
 from gossip.swim_and_serf_messages import Address
 from node.core.clock.real_clock import SystemClock
+from node.core.host.disks import disks_of
 from node.mesh.driver import Mesh, MeshAddress
 from node.mesh.stream_purpose import Purpose
 from node.monitoring.doctor.driver import Doctor, ProbeTarget
-from node.monitoring.doctor.node_report import disks_of
 from orca.model.ids import NodeId, StateRevision
 from orca.model.monitoring.doctor import LinkKind, NodeReport
 from orca.model.observation import Observation
