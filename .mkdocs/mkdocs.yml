@@ -78,6 +78,7 @@ nav:
       - cli.md
       - service-toml.md
       - cluster-toml.md
+      - limits.md
       - api.md
       - failover-reference.md
       - updates-reference.md

@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Final
 
 CLIENT_BYTES: Final = 128 * 1024
-"""A WebSocket over TLS after large messages, with the kernel's part. An idle connection takes a third of that."""
+"""A WebSocket over TLS after messages of 20 kB, with the kernel's part. An idle connection takes a third of that."""
 SHARE_OF_MEMORY: Final = 1 / 4
 """The rest is for the replicas."""
 CLIENTS_MIN: Final = 4096

@@ -153,8 +153,10 @@ def _pack(root: Path, budget: Budget, *, is_checkout: bool) -> bytes:
     for parts, info, file, link in safe_paths.walk(root):
         length = 0 if file is None else info.st_size
         size += length
-        if size > BUNDLE_BYTES_MAX or len(entries) >= BUNDLE_ENTRIES_MAX:
-            raise ValueError(f"it exceeds the limit of {format_bytes(BUNDLE_BYTES_MAX)} or {BUNDLE_ENTRIES_MAX} files")
+        if size > BUNDLE_BYTES_MAX:
+            raise ValueError(f"it exceeds the limit of {format_bytes(BUNDLE_BYTES_MAX)}")
+        if len(entries) >= BUNDLE_ENTRIES_MAX:
+            raise ValueError(f"it exceeds the limit of {BUNDLE_ENTRIES_MAX} files and directories")
         if not budget.spend(steps=_ENTRY_STEPS + len(parts), read_bytes=length):
             raise ValueError(budget.exceeded)
         if stat.S_ISDIR(info.st_mode):

@@ -133,7 +133,7 @@ def _is_security_option(text: str) -> bool:
 _capabilities: Final = matching(r"[A-Za-z_]{1,40}", "capability", "a name such as NET_ADMIN")
 _host_only: Final = matching("host", "mode", "host")
 _microseconds: Final = between(-1, 2**53, " microseconds")
-_domains: Final = matching(rf"\.|{HOST_NAME}", "domain", "a name such as example.com")
+_domains: Final = matching(rf"\.|{HOST_NAME}", "domain", "a name such as example.com", 253)
 
 OPTIONS: Final = (
     Option("command", read_argv, texts),
@@ -143,7 +143,7 @@ OPTIONS: Final = (
     Option(
         "hostname",
         read_text,
-        matching(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,62}", "hostname", "letters, digits, '-', at most 63"),
+        matching(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,62}", "hostname", "letters, digits, '_', '.', '-'", 63),
         "/Hostname",
     ),
     Option("domainname", read_text, _domains, "/Domainname"),

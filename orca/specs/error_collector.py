@@ -37,6 +37,23 @@ def shown(value: object) -> str:
     return text if len(text) <= _SHOWN_MAX + 2 else text[:_SHOWN_MAX] + "…"
 
 
+def too_many(path: str, what: str, count: int, count_max: int) -> Fault:
+    """Return the fault of `count` things, which `what` names in the plural."""
+    return Fault(path, f"too many {what}: {count}", f"at most {count_max}")
+
+
+def too_long(path: str, what: str, text: str, characters_max: int) -> Fault:
+    """Return the fault of a long `text`. It is not shown, because it may be a credential."""
+    return Fault(path, f"the {what} is too long: {len(text)} characters", f"at most {characters_max}")
+
+
+def invalid(path: str, what: str, text: str, allowed: str, characters_max: int) -> Fault:
+    """Return the fault of a rejected `text`: its length if that is above `characters_max`, and else its form."""
+    if len(text) > characters_max:
+        return too_long(path, what, text, characters_max)
+    return Fault(path, f"invalid {what} {shown(text)}", allowed)
+
+
 class Findings:
     """Errors and ignored settings of one file, in the order found. `budget` is that of the whole load.
 

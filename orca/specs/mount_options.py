@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from orca.model.spec.mount_options import MountOptions
 from orca.model.spec.service import MountKind, MountSpec, ServiceSpec, WasmModule
-from orca.specs.error_collector import Fault, shown
+from orca.specs.error_collector import Fault, invalid, shown, too_many
 from orca.specs.typed_cursor import Item, Section
 
 VOLUME_KEYS: Final = ("name", "external", "driver", "driver_opts")
@@ -17,6 +17,7 @@ _NETWORK_FILE_SYSTEMS: Final = frozenset({"nfs", "nfs4", "cifs", "smb3", "ceph",
 _NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{1,127}")
 _DRIVER: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.:/-]{0,255}")
 _FLAG: Final = re.compile(r"[a-z_]{1,32}(=[A-Za-z0-9%:]{1,32})?")
+_FLAGS_MAX: Final = 32
 _OPTIONS_CHARACTERS_MAX: Final = 16 * 1024
 
 
@@ -64,7 +65,7 @@ def find_mount_option_faults(path: str, mount: MountSpec, spec: ServiceSpec) -> 
     if (options.engine_name or options.is_external) and not _NAME.fullmatch(options.engine_name):
         yield Fault(path, f"invalid volume name {shown(options.engine_name)}", "2 to 128 letters, digits, _, . and -")
     if options.driver and not _DRIVER.fullmatch(options.driver):
-        yield Fault(path, f"invalid volume driver {shown(options.driver)}", "the name of a Docker volume plugin")
+        yield invalid(path, "volume driver", options.driver, "the name of a Docker volume plugin", 256)
     if sum(len(key) + len(value) for key, value in options.driver_options.items()) > _OPTIONS_CHARACTERS_MAX:
         yield Fault(path, "the driver options are too long", f"at most {_OPTIONS_CHARACTERS_MAX} characters")
     if options.bound_path and not options.bound_path.startswith("/"):
@@ -79,7 +80,9 @@ def _flag_faults(path: str, mount: MountSpec, options: MountOptions) -> Iterator
         yield Fault(path, "Docker cannot relabel a path that contains ':'", "a path without ':'")
     if options.propagation not in {"", *PROPAGATIONS}:
         yield Fault(path, f"invalid propagation {shown(options.propagation)}", ", ".join(PROPAGATIONS))
-    if len(options.tmpfs) > 32 or not all(map(_FLAG.fullmatch, options.tmpfs)):
+    if len(options.tmpfs) > _FLAGS_MAX:
+        yield too_many(path, "tmpfs options", len(options.tmpfs), _FLAGS_MAX)
+    elif not all(map(_FLAG.fullmatch, options.tmpfs)):
         yield Fault(
             path, f"invalid tmpfs options {shown(','.join(options.tmpfs))}", "such as exec, mode=1777, uid=1000"
         )

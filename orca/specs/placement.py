@@ -15,7 +15,7 @@ from orca.model.spec.service import (
     ServiceMode,
     ServiceSpec,
 )
-from orca.specs.error_collector import Fault, shown
+from orca.specs.error_collector import Fault, invalid, shown, too_long
 from orca.specs.typed_cursor import Item, Section
 
 WEIGHT_MAX: Final = 100
@@ -89,15 +89,21 @@ def _architecture_faults(architecture: str | None) -> Iterator[Fault]:
         yield Fault("placement.architecture", f"unknown architecture {shown(architecture)}", ", ".join(ARCHITECTURES))
 
 
+def _label_faults(labels: dict[str, str]) -> Iterator[Fault]:
+    for name, value in labels.items():
+        if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9_./-]{0,127}", name):
+            yield invalid(f"placement.labels.{name}", "node label", name, 'a label such as disk = "ssd"', 128)
+        if len(value) > 256:
+            yield too_long(f"placement.labels.{name}", "value of a node label", value, 256)
+
+
 def find_placement_faults(spec: ServiceSpec) -> Iterator[Fault]:
     """Validate the placement, priority and disconnect settings of `spec`."""
     placement = spec.placement
-    for name, value in placement.labels.items():
-        if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9_./-]{0,127}", name) or len(value) > 256:
-            yield Fault(f"placement.labels.{name}", f"invalid node label {shown(name)}", 'a label such as disk = "ssd"')
+    yield from _label_faults(placement.labels)
     for field, text in (("node", placement.node), ("spread", placement.spread)):
         if text is not None and not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9_./-]{0,252}", text):
-            yield Fault(f"placement.{field}", f"invalid name {shown(text)}", "letters, digits, '_', '.', '-'")
+            yield invalid(f"placement.{field}", "name", text, "letters, digits, '_', '.', '-'", 253)
     yield from _architecture_faults(placement.architecture)
     expressions = [(f"placement.constraints[{n}]", text) for n, text in enumerate(placement.constraints)]
     expressions += [(f"placement.prefer[{n}]", one.match) for n, one in enumerate(placement.prefer)]
@@ -127,7 +133,7 @@ def _affinity_faults(spec: ServiceSpec) -> Iterator[Fault]:
         for index, name in enumerate(names):
             path = f"placement.{field}[{index}]"
             if not re.fullmatch(r"[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?", name):
-                yield Fault(path, f"invalid service name {shown(name)}", "a service of the same project")
+                yield invalid(path, "service name", name, "a service of the same project", 63)
             elif name == spec.name:
                 mend = (
                     "replicas_per_node_max = 1, to keep a service's replicas on separate nodes"

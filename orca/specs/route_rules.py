@@ -5,14 +5,14 @@ A route inherits the ingress settings and overrides those that it sets. `false` 
 
 import ipaddress
 import re
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from typing import Any, Final
 
 from orca.model.ids import ServiceName
 from orca.model.spec.route_rules import AskSpec, RateSpec, RouteRules
 from orca.model.spec.service import ServiceSpec
 from orca.model.units import parse_duration_s
-from orca.specs.error_collector import Fault, shown
+from orca.specs.error_collector import Fault, invalid, shown, too_long, too_many
 from orca.specs.reader_types import Context
 from orca.specs.secret_files import secret_or_file
 from orca.specs.typed_cursor import Item, Section
@@ -35,6 +35,7 @@ _RESERVED_HEADERS: Final = frozenset(
 )
 """Headers that control message framing or are managed by the proxy."""
 _ENTRIES_MAX: Final = 1_000
+_HEADER_CHARACTERS_MAX: Final = 8_192
 _KNOWN_METHODS: Final = frozenset(
     {
         *("ACL", "BASELINE-CONTROL", "BIND", "CHECKIN", "CHECKOUT", "COPY", "DELETE", "GET", "HEAD", "LABEL", "LINK"),
@@ -169,20 +170,26 @@ def _rules(path: str, rules: RouteRules) -> Iterator[Fault]:
             yield from header_faults(f"{path}.{field}", name, value)
     if rules.ask is not None:
         if HTTP_URL.fullmatch(rules.ask.url) is None:
-            yield Fault(
+            yield long_url_fault(f"{path}.ask", rules.ask.url) or Fault(
                 f"{path}.ask", f"invalid authentication URL {shown(rules.ask.url)}", "http://host:port/path, or https"
             )
         for name in rules.ask.headers:
             yield from header_faults(f"{path}.ask", name, "")
     if rules.sticky is not None and FIELD_NAME.fullmatch(rules.sticky) is None:
-        yield Fault(f"{path}.sticky", f"invalid cookie name {shown(rules.sticky)}", "true, or a name like 'shop'")
+        yield invalid(f"{path}.sticky", "cookie name", rules.sticky, "true, or a name like 'shop'", 64)
     yield from _hold_faults(f"{path}.hold", rules.hold or ())
+
+
+def long_url_fault(path: str, url: str) -> Fault | None:
+    """Return the fault of a URL that `HTTP_URL` rejects for the length of its path; None for any other."""
+    _, slash, rest = url.partition("://")[2].partition("/")
+    return too_long(path, "path of the URL", slash + rest, 1024) if len(slash + rest) > 1024 else None
 
 
 def _hold_faults(path: str, methods: tuple[str, ...]) -> Iterator[Fault]:
     """Accept only known methods. A misspelt one would match no request, and so turn holding off unnoticed."""
     if len(methods) > len(_KNOWN_METHODS):
-        yield Fault(path, "too many methods", "each method once")
+        yield too_many(path, "methods", len(methods), len(_KNOWN_METHODS))
         return
     for method in methods:
         if method not in _KNOWN_METHODS:
@@ -190,11 +197,11 @@ def _hold_faults(path: str, methods: tuple[str, ...]) -> Iterator[Fault]:
             yield Fault(path, message, "a list of HTTP or WebDAV methods such as POST, PUT, PATCH and DELETE, or false")
 
 
-def _networks(path: str, networks: Iterable[str]) -> Iterator[Fault]:
-    for count, network in enumerate(networks):
-        if count == _ENTRIES_MAX:
-            yield Fault(path, "too many networks", f"at most {_ENTRIES_MAX}")
-            return
+def _networks(path: str, networks: tuple[str, ...]) -> Iterator[Fault]:
+    if len(networks) > _ENTRIES_MAX:
+        yield too_many(path, "addresses and ranges", len(networks), _ENTRIES_MAX)
+        return
+    for network in networks:
         try:
             ipaddress.ip_network(network)
         except ValueError as problem:
@@ -209,8 +216,10 @@ def _rate_faults(path: str, rate: RateSpec) -> Iterator[Fault]:
 def header_faults(path: str, name: str, value: str) -> Iterator[Fault]:
     """Validate a header: the name must be valid and not reserved, and the value must be one line of ASCII."""
     if FIELD_NAME.fullmatch(name) is None:
-        yield Fault(path, f"invalid header name {shown(name)}", "letters, digits and '-'")
+        yield invalid(path, "header name", name, "letters, digits and '-'", 64)
     elif name.lower() in _RESERVED_HEADERS:
         yield Fault(path, f"header {shown(name)} is managed by the proxy", "another header")
-    if len(value) > 8_192 or not value.isascii() or not (value.isprintable() and value == value.strip()):
+    if len(value) > _HEADER_CHARACTERS_MAX:
+        yield too_long(path, f"value of header {shown(name)}", value, _HEADER_CHARACTERS_MAX)
+    elif not value.isascii() or not (value.isprintable() and value == value.strip()):
         yield Fault(path, f"invalid value for header {shown(name)}", "one line of printable ASCII")

@@ -8,10 +8,10 @@ from orca.model.ids import ServiceName
 from orca.model.spec.route_rules import RedirectSpec, RouteRules
 from orca.model.spec.service import RouteSpec
 from orca.specs.cron_schedule import CRON
-from orca.specs.error_collector import Fault, shown
+from orca.specs.error_collector import Fault, invalid, shown
 from orca.specs.event_trigger import EVENT
 from orca.specs.reader_types import Context
-from orca.specs.route_rules import HTTP_URL, RULE_KEYS, header_faults, read_rules
+from orca.specs.route_rules import HTTP_URL, RULE_KEYS, header_faults, long_url_fault, read_rules
 from orca.specs.typed_cursor import Item, Section, suggestion
 
 ROUTE_KEYS: Final = (
@@ -138,16 +138,17 @@ def find_route_faults(path: str, route: RouteSpec) -> Iterator[Fault]:
     domain = route.domain
     if domain is not None and not _DOMAIN.fullmatch(domain.removeprefix("*.")):
         allowed = "a lowercase host name without scheme, port or path, such as example.com or *.example.com"
-        yield Fault(f"{path}.domain", f"invalid domain {shown(domain)}", allowed)
+        yield invalid(f"{path}.domain", "domain", domain, allowed, 253)
     for field, prefix in (("path", route.path), ("new_path", route.new_path or "/")):
         segments = prefix.split("/")
         if not _URL_PATH.fullmatch(prefix) or "." in segments or ".." in segments or "//" in prefix:
             allowed = "a path such as /api, without '..', '//', a query or spaces"
-            yield Fault(f"{path}.{field}", f"invalid path prefix {shown(prefix)}", allowed)
+            yield invalid(f"{path}.{field}", "path prefix", prefix, allowed, 1024)
     for method in route.methods:
         if not _METHOD.fullmatch(method) or method in ("CONNECT", "TRACE"):
             yield Fault(f"{path}.methods", f"method {shown(method)} is not supported", "GET, HEAD, POST, PUT, PATCH, …")
     for name, value in route.headers.items():
         yield from header_faults(f"{path}.headers", name, value)
     if route.redirect is not None and not HTTP_URL.fullmatch(route.redirect.to):
-        yield Fault(f"{path}.redirect", f"{shown(route.redirect.to)} is not an HTTP URL", _REDIRECT_ALLOWED)
+        fault = Fault(f"{path}.redirect", f"{shown(route.redirect.to)} is not an HTTP URL", _REDIRECT_ALLOWED)
+        yield long_url_fault(f"{path}.redirect", route.redirect.to) or fault

@@ -34,7 +34,7 @@ from orca.model.spec.service import (
 from orca.model.units import BYTES_MAX, CPU_MILLI_MAX, Bytes
 from orca.specs.container_options import find_option_faults
 from orca.specs.cron_schedule import find_schedule_faults
-from orca.specs.error_collector import Fault, shown
+from orca.specs.error_collector import Fault, invalid, shown, too_many
 from orca.specs.failover_setting import find_failover_faults
 from orca.specs.file_standby_setting import find_file_standby_faults
 from orca.specs.ingress import find_page_faults, find_unheld_call_faults
@@ -47,7 +47,7 @@ from orca.specs.routes import find_route_faults
 from orca.specs.scaling import find_scale_faults
 from orca.specs.singleton import find_singleton_faults
 from orca.specs.update_setting import find_update_faults
-from orca.specs.value_checks import ENTRIES_MAX, between, is_address, texts
+from orca.specs.value_checks import ENTRIES_MAX, WORD_CHARACTERS_MAX, between, is_address, texts
 from orca.specs.volume_backup_setting import find_backup_faults
 
 REPLICAS_MAX: Final = 10_000
@@ -67,6 +67,18 @@ _NAME_ALLOWED: Final = "1 to 63 lowercase letters, digits and inner '-', such as
 _PORT_ALLOWED: Final = "1 to 65535"
 _REFERENCE_ALLOWED: Final = "${secrets.NAME}, where NAME has letters, digits, '_', '.' and '-'"
 _HEALTHCHECK_MAX: Final = 2**32
+_KEY_CHARACTERS_MAX: Final = 512
+_PATH_CHARACTERS_MAX: Final = 4096
+_COUNTED: Final = {
+    "env": "environment variables",
+    "labels": "labels",
+    "mounts": "mounts",
+    "files": "secrets, configs and files",
+    "routes": "routes",
+    "depends_on": "dependencies",
+    "networks": "networks",
+    "aliases": "aliases",
+}
 
 
 def find_limit_faults(spec: ServiceSpec) -> Iterator[Fault]:
@@ -111,16 +123,16 @@ def _within(path: str, value: float, low: float, high: float, unit: str = "") ->
 def _identity(spec: ServiceSpec) -> Iterator[Fault]:
     for path, name in (("name", spec.name), ("project", spec.project)):
         if not _LABEL.fullmatch(name):
-            yield Fault(path, f"invalid name {shown(str(name))}", _NAME_ALLOWED)
+            yield invalid(path, "name", str(name), _NAME_ALLOWED, 63)
     yield from _within("replicas", spec.replicas, 0, REPLICAS_MAX)
 
 
 def _counts(spec: ServiceSpec) -> Iterator[Fault]:
     if len(spec.ports) > PORTS_MAX:
-        yield Fault("ports", f"too many ports: {len(spec.ports)}", f"at most {PORTS_MAX}")
-    for path in ("env", "labels", "mounts", "files", "routes", "depends_on", "networks", "aliases"):
-        if len(getattr(spec, path)) > ENTRIES_MAX:
-            yield Fault(path, "too many entries", f"at most {ENTRIES_MAX}")
+        yield too_many("ports", "ports", len(spec.ports), PORTS_MAX)
+    for path, what in _COUNTED.items():
+        if (count := len(getattr(spec, path))) > ENTRIES_MAX:
+            yield too_many(path, f"{what} in one service", count, ENTRIES_MAX)
 
 
 def _source(spec: ServiceSpec) -> Iterator[Fault]:
@@ -147,7 +159,7 @@ def _module(spec: ServiceSpec, module: WasmModule) -> Iterator[Fault]:
 
 def _container(spec: ServiceSpec, image: ContainerImage) -> Iterator[Fault]:
     if not _IMAGE.fullmatch(image.image):
-        yield Fault("source.image", f"invalid image name {shown(image.image)}", "a name such as nginx:alpine")
+        yield invalid("source.image", "image name", image.image, "a name such as nginx:alpine", 512)
     # A node joins this path to a directory of the host, so a request must not choose it freely.
     if image.data_path and image.data_path not in KNOWN_PATHS:
         yield Fault("source.data_path", f"invalid data path {shown(image.data_path)}", "none, because Orca sets it")
@@ -214,9 +226,9 @@ def _probe(path: str, probe: ProbeSpec, spec: ServiceSpec) -> Iterator[Fault]:
         yield from _port_fault(path, check.port, spec, _tcp_ports(spec), "the probe")
     if isinstance(check, HttpCheck):
         if not _URL_PATH_QUERY.fullmatch(check.path):
-            yield Fault(path, f"invalid path {shown(check.path)}", "a path such as /healthz")
+            yield invalid(path, "path", check.path, "a path such as /healthz", 2048)
         if check.host is not None and not re.fullmatch(r"[A-Za-z0-9_.\-\[\]:]{1,253}", check.host):
-            yield Fault(f"{path}.host", f"invalid host {shown(check.host)}", "a host name such as example.com")
+            yield invalid(f"{path}.host", "host", check.host, "a host name such as example.com", 253)
     yield from _within(f"{path}.interval_s", probe.interval_s, 0.1, 86400, " s")
     yield from _within(f"{path}.timeout_s", probe.timeout_s, 0.01, 3600, " s")
     yield from _within(f"{path}.initial_delay_s", probe.initial_delay_s, 0, 86400, " s")
@@ -227,16 +239,16 @@ def _probe(path: str, probe: ProbeSpec, spec: ServiceSpec) -> Iterator[Fault]:
 def _env_and_labels(spec: ServiceSpec) -> Iterator[Fault]:
     for name, value in spec.env.items():
         path = f"env.{name}"
-        if not name or "=" in name or "\0" in name or len(name) > 512:
-            yield Fault(path, f"invalid variable name {shown(name)}", "a name without '='")
+        if not name or "=" in name or "\0" in name or len(name) > _KEY_CHARACTERS_MAX:
+            yield invalid(path, "variable name", name, "a name without '='", _KEY_CHARACTERS_MAX)
         yield from texts(path, (value,))
         if "${secrets." in value.rpartition("}")[2]:
             yield Fault(path, f"missing closing brace in secret reference {shown(value)}", _REFERENCE_ALLOWED)
         yield from _secret_names(path, referenced_secrets(value))
     for name, value in spec.labels.items():
         path = f"labels.{name}"
-        if not name or len(name) > 512:
-            yield Fault(path, f"invalid label {shown(name)}", "a name of 1 to 512 characters")
+        if not name or len(name) > _KEY_CHARACTERS_MAX:
+            yield invalid(path, "label", name, "a name of 1 to 512 characters", _KEY_CHARACTERS_MAX)
         names_files = name.startswith(FILES_LABEL) and _DIGEST.fullmatch(value.removesuffix(FOUND_IN_PLACE))
         names_bundle = name.startswith(BUNDLE_LABEL) and (value == NO_BUNDLE or _DIGEST.fullmatch(value))
         if name.startswith("orca.") and not (names_files or names_bundle):
@@ -271,9 +283,8 @@ def _resources(spec: ServiceSpec) -> Iterator[Fault]:
 def _is_clean_path(path: str) -> bool:
     """Return whether `path` is absolute, is not the root, and has no empty, `.` or `..` segment."""
     parts = path.split("/")[1:]
-    return (
-        path.startswith("/") and len(path) <= 4096 and "\0" not in path and all(p not in {"", ".", ".."} for p in parts)
-    )
+    is_clean = path.startswith("/") and "\0" not in path and all(part not in {"", ".", ".."} for part in parts)
+    return is_clean and len(path) <= _PATH_CHARACTERS_MAX
 
 
 def _files_and_mounts(spec: ServiceSpec) -> Iterator[Fault]:
@@ -284,7 +295,7 @@ def _files_and_mounts(spec: ServiceSpec) -> Iterator[Fault]:
         is_root_preopen = target == "/" and path.startswith("mounts") and isinstance(spec.source, WasmModule)
         if not (is_root_preopen or _is_clean_path(target)):
             allowed = "an absolute path such as /var/lib/data, without '..' and without a trailing '/'"
-            yield Fault(path, f"invalid mount target {shown(target)}", allowed)
+            yield invalid(path, "mount target", target, allowed, _PATH_CHARACTERS_MAX)
         if target in targets:
             yield Fault(path, f"target {shown(target)} is mounted twice", "each target once")
         targets[target] = path
@@ -315,20 +326,20 @@ def _files(spec: ServiceSpec) -> Iterator[Fault]:
 def _secret_names(path: str, names: Iterable[str]) -> Iterator[Fault]:
     for name in dict.fromkeys(names):
         if not SECRET_NAME.fullmatch(name):
-            yield Fault(path, f"invalid secret name {shown(name)}", _REFERENCE_ALLOWED)
+            yield invalid(path, "secret name", name, _REFERENCE_ALLOWED, WORD_CHARACTERS_MAX)
 
 
 def _mount(path: str, mount: MountSpec) -> Iterator[Fault]:
     if mount.kind is MountKind.VOLUME and not _WORD.fullmatch(mount.source):
         allowed = "letters, digits, '_', '.' and '-'"
-        yield Fault(f"{path}.source", f"invalid volume name {shown(mount.source)}", allowed)
+        yield invalid(f"{path}.source", "volume name", mount.source, allowed, WORD_CHARACTERS_MAX)
     if mount.content is not None:
         if mount.kind is not MountKind.BIND or not _DIGEST.fullmatch(mount.content):
             allowed = "sha256: and 64 hex digits, on a bind mount"
             yield Fault(f"{path}.content", "invalid content for this mount", allowed)
     elif mount.kind is MountKind.BIND and mount.source != "/" and not _is_clean_path(mount.source):
         allowed = "an absolute host path, without '..' and without a trailing '/'"
-        yield Fault(f"{path}.source", f"invalid mount source {shown(mount.source)}", allowed)
+        yield invalid(f"{path}.source", "mount source", mount.source, allowed, _PATH_CHARACTERS_MAX)
     if mount.kind is MountKind.TMPFS and mount.source:
         yield Fault(f"{path}.source", "a tmpfs cannot have a source", "no source, or kind volume or bind")
     if mount.size_bytes is not None:
@@ -342,7 +353,7 @@ def _names(spec: ServiceSpec) -> Iterator[Fault]:
         seen: set[str] = set()
         for index, name in enumerate(names):
             if not _WORD.fullmatch(name):
-                yield Fault(f"{path}[{index}]", f"invalid name {shown(name)}", "letters, digits, '_', '.', '-'")
+                yield invalid(f"{path}[{index}]", "name", name, "letters, digits, '_', '.', '-'", WORD_CHARACTERS_MAX)
             if name in seen:
                 yield Fault(f"{path}[{index}]", f"duplicate name {shown(name)}", "each name once")
             seen.add(name)
@@ -408,7 +419,7 @@ def _deploy_jobs(spec: ServiceSpec) -> Iterator[Fault]:
         if spec.schedule is not None:
             yield Fault(path, "a scheduled service cannot have deploy jobs", "no before or after job")
         if not _LABEL.fullmatch(name := f"{spec.name}-{when}"):
-            yield Fault("name", f"the derived job name {name} is too long", "a shorter name")
+            yield Fault("name", f"the derived job name {name} is too long", f"at most {62 - len(when)} characters")
     yield from _within("stop_timeout_s", spec.stop_timeout_s, 0, 86400, " s")
     yield from _within("drain_timeout_s", spec.drain_timeout_s, 0, 3600, " s")
     yield from _within("ingress.queue_timeout_s", spec.ingress.queue_timeout_s, 0, 300, " s")

@@ -19,7 +19,7 @@ from orca.model.updates.setting import (
     UpdateSetting,
 )
 from orca.specs.cron_schedule import find_cron_faults
-from orca.specs.error_collector import Fault, shown
+from orca.specs.error_collector import Fault, invalid, too_many
 from orca.specs.typed_cursor import Item, Section
 from orca.specs.value_checks import between
 
@@ -87,9 +87,12 @@ def _setting_faults(setting: UpdateSetting) -> Iterator[Fault]:
         yield Fault("updates.check", f"{len(setting.check)} pages are too many", f"at most {PAGES_MAX}")
     for page in setting.check[:PAGES_MAX]:
         if not re.match(PAGE_PATTERN, page):
-            yield Fault("updates.check", f"invalid page {shown(page)}", "a percent-encoded path, such as /login")
+            yield invalid("updates.check", "page", page, "a percent-encoded path, such as /login", 1001)
 
     if setting.budget_bytes is not None and not BUDGET_BYTES_MIN <= setting.budget_bytes <= 2**60:
         yield Fault("updates.budget", "the budget is out of range", "at least 16Mi, with a unit as in 5Gi")
-    if len(setting.exempt) > EXEMPT_MAX or not all(re.match(EXEMPT_PATTERN, name) for name in setting.exempt):
-        yield Fault("updates.exempt", "invalid names", f"up to {EXEMPT_MAX} tables or files of 1 to 200 characters")
+    if len(setting.exempt) > EXEMPT_MAX:
+        yield too_many("updates.exempt", "names", len(setting.exempt), EXEMPT_MAX)
+    for name in setting.exempt[:EXEMPT_MAX]:
+        if not re.match(EXEMPT_PATTERN, name):
+            yield invalid("updates.exempt", "name", name, "a table or a file, in 1 to 200 printable characters", 200)

@@ -23,7 +23,7 @@ from orca.model.secrets.references import SECRET_BYTES_MAX, SECRET_NAME, is_inte
 from orca.model.secrets.views import SecretView
 from orca.timing.clock_rng_ids import Clock
 
-VALUES_MAX: Final = 500
+VALUES_MAX: Final = 1_000
 """Secrets per request; keeps the command well below its size limit."""
 
 

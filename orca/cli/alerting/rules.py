@@ -51,7 +51,11 @@ def _read(path: str) -> tuple[OwnRule, ...]:
 
     try:
         if path == "-":
-            content = sys.stdin.buffer.read(FILE_BYTES_MAX + 1)[:FILE_BYTES_MAX]
+            content = sys.stdin.buffer.read(FILE_BYTES_MAX + 1)
+            if len(content) > FILE_BYTES_MAX:
+                raise InvalidRequestError(
+                    f"the input is too large: the limit for alert rules is {FILE_BYTES_MAX} bytes"
+                )
         else:
             content = read_bounded(Path(path), FILE_BYTES_MAX, "an alert rules file")
     except OSError as error:

@@ -195,7 +195,7 @@ def _value(name: str, path: str | None) -> bytes:
     from getpass import getpass
     from pathlib import Path
 
-    from orca.errors import InvalidRequestError
+    from orca.errors import InvalidRequestError, PayloadTooLargeError
     from orca.model.secrets.references import SECRET_BYTES_MAX
 
     if path is not None:
@@ -206,8 +206,10 @@ def _value(name: str, path: str | None) -> bytes:
     if sys.stdin.isatty():
         value = getpass(f"Value for {name} (hidden): ").encode()
     else:
-        value = sys.stdin.buffer.read(SECRET_BYTES_MAX + 2)
+        value = sys.stdin.buffer.read(SECRET_BYTES_MAX + 3)  # more than the longest value with its line break
         value = value.removesuffix(b"\n").removesuffix(b"\r")
+        if len(value) > SECRET_BYTES_MAX:
+            raise PayloadTooLargeError(f"the input is too large: the limit for a secret is {SECRET_BYTES_MAX} bytes")
     if not value:
         raise InvalidRequestError("the value is empty", hint="to store an empty value, pass an empty file with --file")
     return value

@@ -126,9 +126,12 @@ class _Assembler:
         if not names or not all(names):
             return None
         files = [join_path(scope.directory, name) for name in names]
-        if files[0] in scope.trail or len(scope.trail) >= NESTING_MAX:
-            cycle = " → ".join((*scope.trail[-4:], files[0]))
+        if files[0] in scope.trail:
+            cycle = " → ".join((*scope.trail[scope.trail.index(files[0]) :], files[0]))
             item.refuse(f"include cycle: {cycle}", "files that do not include each other")
+            return None
+        if len(scope.trail) >= NESTING_MAX:
+            item.refuse(f"`include` is nested too deeply at {shown(files[0])}", f"at most {NESTING_MAX} levels")
             return None
         directory = posixpath.normpath(directory or posixpath.dirname(names[0]))
         inner = join_path(scope.directory, directory)
@@ -189,9 +192,13 @@ class _Assembler:
         if wanted not in services:
             item.refuse(f"service {shown(wanted)} does not exist in {file or 'this file'}", ", ".join(services)[:500])
             return service
-        if (file, wanted) in trail or len(trail) >= NESTING_MAX:
-            cycle = " → ".join(one for _, one in (*trail[-4:], (file, wanted)))
+        if (file, wanted) in trail:
+            links = (*trail[trail.index((file, wanted)) :], (file, wanted))
+            cycle = " → ".join(link_name for _, link_name in links)
             item.refuse(f"extends cycle: {cycle}", "services that do not extend each other")
+            return service
+        if len(trail) > NESTING_MAX:
+            item.refuse(f"`extends` is nested too deeply at service {shown(wanted)}", f"at most {NESTING_MAX} levels")
             return service
         base = without_tags(self._extended(wanted, file, services, scope, trail), SERVICE)
         values, characters = size_of(base)

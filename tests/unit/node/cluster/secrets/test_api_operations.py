@@ -82,8 +82,8 @@ async def test_limits_are_checked_before_encryption() -> None:
     _, control = make()
     with pytest.raises(InvalidRequestError, match="`values`"):
         await control.set({}, request_id=R, by=ANN)
-    with pytest.raises(InvalidRequestError, match="501"):
-        await control.set({SecretId(f"shop/{n}"): b"" for n in range(501)}, request_id=R, by=ANN)
+    with pytest.raises(InvalidRequestError, match="1001"):
+        await control.set({SecretId(f"shop/{n}"): b"" for n in range(1001)}, request_id=R, by=ANN)
     with pytest.raises(PayloadTooLargeError, match="shop/db has 131073 bytes"):
         await control.set({DB: bytes(SECRET_BYTES_MAX + 1)}, request_id=R, by=ANN)
     await put(control, shop__db=bytes(SECRET_BYTES_MAX))
