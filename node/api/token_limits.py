@@ -198,8 +198,8 @@ LIMITS: Final = (
             RateSpec: "requests per_s burst",
             AskSpec: "headers",
             RedirectSpec: "to is_permanent keeps_path",
-            IngressSpec: "queue_timeout_s queue_max https rules protocol proxy_protocol pages balance slow_start_s "
-            "copy_max has_breaker unheld_ports unheld_calls tunnel",
+            IngressSpec: "queue_timeout_s queue_max https declines_redirect rules protocol proxy_protocol pages "
+            "balance slow_start_s copy_max has_breaker unheld_ports unheld_calls tunnel",
             RelayedPort: "port",
         },
     ),

@@ -57,10 +57,12 @@ def read_ingress(item: Item | None, origins: dict[str, Item], service: ServiceNa
     word = None if entry is None else entry.node.value
     if entry is not None and word in _WORDS:
         origins["ingress.acme"] = origins["ingress.passes_tls"] = entry
+    https = table.read("https", lambda value: value.choice({mode.value: mode for mode in HttpsMode}), None)
     return IngressSpec(
         queue_timeout_s=table.read("queue_timeout", Item.duration, default.queue_timeout_s),
         queue_max=table.read("queue_max", Item.integer, default.queue_max),
-        https=table.read("https", lambda one: one.choice({mode.value: mode for mode in HttpsMode}), default.https),
+        https=https or default.https,
+        declines_redirect=https is HttpsMode.BOTH,
         tls=None if word in _WORDS else table.read("tls", lambda one: _read_tls(one, service, context), None),
         acme=word == "acme",
         uses_ingress_ca=word == "internal",

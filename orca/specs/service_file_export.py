@@ -277,11 +277,15 @@ def _definition(network: NetworkDefinition) -> Table:
 
 
 def _ingress(ingress: IngressSpec) -> Table:
-    table = _fields(ingress, skip=("rules", "acme", "uses_ingress_ca", "passes_tls")) | _rules(ingress.rules, NO_RULES)
+    table = _fields(ingress, skip=("rules", "acme", "uses_ingress_ca", "declines_redirect", "passes_tls")) | _rules(
+        ingress.rules, NO_RULES
+    )
     if ingress.acme or ingress.passes_tls:
         table["tls"] = "acme" if ingress.acme else "passthrough"
     elif ingress.uses_ingress_ca:
         table["tls"] = "internal"
+    if ingress.declines_redirect:
+        table.setdefault("https", "both")
     if ingress.proxy_protocol:
         table["proxy_protocol"] = f"v{ingress.proxy_protocol}"
     if ingress.unheld_calls == (ALL_CALLS,):

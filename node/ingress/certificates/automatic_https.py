@@ -17,7 +17,7 @@ from consensus.state.records.services import ServiceRecord
 from consensus.state.schema_changes import SchemaChange
 from node.proxy.routing.route_table import normalize_host
 from orca.model.ids import ProjectName, service_id
-from orca.model.spec.ingress import HttpsMode, IngressSpec, why_not_public
+from orca.model.spec.ingress import IngressSpec, why_not_public
 from orca.model.spec.service import ServiceSpec
 
 _RESERVED_SUFFIXES: Final = (".test", ".corp", ".home")
@@ -64,9 +64,8 @@ def with_automatic_https(
 
 
 def _without_opt_outs(spec: ServiceSpec) -> ServiceSpec:
-    """Leave out what the previous release's nodes would not store. Until they are upgraded, nothing is automatic."""
-    https = None if spec.ingress.https is HttpsMode.BOTH else spec.ingress.https
-    return replace(spec, ingress=replace(spec.ingress, https=https, uses_ingress_ca=False))
+    """Leave out what the previous release's nodes do not know. Until they are upgraded, nothing is automatic."""
+    return replace(spec, ingress=replace(spec.ingress, declines_redirect=False, uses_ingress_ca=False))
 
 
 def _can_be_certified(state: ClusterState, domain: str, is_confined: bool) -> bool:

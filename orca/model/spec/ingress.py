@@ -63,7 +63,8 @@ class IngressSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
     `https` controls plain HTTP requests. `tls` is a user-provided certificate. With `acme` the public CA issues one,
     and with `uses_ingress_ca` the cluster does. Without these settings, the `automatic_domains` get a public
     certificate and a redirect, and other domains get neither. The cluster fills that field in at a deploy, and ignores
-    it in requests. `rules` apply to every route without its own.
+    it in requests. A service that `declines_redirect` has `https = "both"` in its file. `rules` apply to every route
+    without its own.
 
     `tcp` and `udp` forward raw ports. `passes_tls` forwards TLS for the service's domains without terminating it.
     `proxy_protocol` is the PROXY protocol version (1 or 2; 0 is off) sent on forwarded connections.
@@ -82,7 +83,7 @@ class IngressSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
 
     queue_timeout_s: float = 5.0
     queue_max: int = 100
-    https: HttpsMode | None = None
+    https: HttpsMode = HttpsMode.BOTH
     tls: TlsSpec | None = None
     rules: RouteRules = NO_RULES
     protocol: CopyProtocol = CopyProtocol.HTTP
@@ -101,12 +102,13 @@ class IngressSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
     tunnel: bool | None = None
     unheld_calls: tuple[str, ...] = ()
     uses_ingress_ca: Annotated[bool, Since(9)] = False
+    declines_redirect: Annotated[bool, Since(9)] = False
     automatic_domains: Annotated[tuple[str, ...], Since(9)] = ()
 
     @property
     def automatic_redirects(self) -> tuple[str, ...]:
         """The domains that redirect to HTTPS without a setting, once they have their public certificate."""
-        return self.automatic_domains if self.https is None else ()
+        return () if self.declines_redirect or self.https is HttpsMode.REDIRECT else self.automatic_domains
 
 
 _PRIVATE_SUFFIXES: Final = ("localhost", "local", "internal", "lan", "home.arpa", "invalid", "onion")

@@ -63,6 +63,21 @@ def order_of(node: Peer, name: str) -> Any:
     return next(one for one in orders if one["domain"] == name)
 
 
+def check_domains_without_a_setting(first, ca, hosts, http_port, tls_port):
+    """Only a new public domain gets a certificate, and it is redirected once it has that."""
+    ca.dns("add-a", host="new.example.", addresses=["127.0.0.2"])
+    ca.dns("add-a", host="away.example.", addresses=["127.0.0.4"])
+    domains = '"old.example", "new.example", "away.example", "new.test"'
+    blog = first.file("blog.toml", WITHOUT_SETTING.format(domains=domains))
+    deployed = first.cli("deploy", blog).good()
+    assert "gets a public certificate for away.example, new.example" in deployed.out + deployed.err
+    until(lambda: all(responds_at(host, http_port, b"new.example", b"308") for host in hosts), "it redirects")
+    assert shown(3, tls_port, "new.example", ca.issued_by())
+    for domain in (b"old.example", b"away.example", b"new.test"):
+        assert responds_at(hosts[0], http_port, domain), domain
+    assert first.cli("deploy", blog, "--json").good().out.count('"nothing"') == 1
+
+
 def test_any_node_answers_acme_challenges_and_a_lost_node_delays_no_order(tmp_path: Path) -> None:
     http_port, tls_port = free_port(), free_port()
     with (
@@ -116,18 +131,7 @@ def test_any_node_answers_acme_challenges_and_a_lost_node_delays_no_order(tmp_pa
         until(lambda: not before & everywhere("one.example"), "every node serves the renewed certificate", SETTLE_S)
         assert order_of(first, "lost.example")["failures"] == 0
 
-        # Without a setting, only a new public domain gets a certificate, and it is redirected once it has that.
-        ca.dns("add-a", host="new.example.", addresses=["127.0.0.2"])
-        ca.dns("add-a", host="away.example.", addresses=["127.0.0.4"])
-        domains = '"old.example", "new.example", "away.example", "new.test"'
-        blog = first.file("blog.toml", WITHOUT_SETTING.format(domains=domains))
-        deployed = first.cli("deploy", blog).good()
-        assert "gets a public certificate for away.example, new.example" in deployed.out + deployed.err
-        until(lambda: all(responds_at(host, http_port, b"new.example", b"308") for host in hosts), "it redirects")
-        assert "" not in everywhere("new.example")
-        for domain in (b"old.example", b"away.example", b"new.test"):
-            assert responds_at(hosts[0], http_port, domain), domain
-        assert first.cli("deploy", blog, "--json").good().out.count('"nothing"') == 1
+        check_domains_without_a_setting(first, ca, hosts, http_port, tls_port)
 
         # A service that is removed and deployed again gets the same certificates.
         kept = everywhere("two.example")

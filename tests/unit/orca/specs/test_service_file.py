@@ -380,8 +380,9 @@ def test_how_long_requests_wait_for_a_replica_is_set_by_the_service() -> None:
     assert (spec.ingress.queue_timeout_s, spec.ingress.queue_max) == (8.0, 7)
     assert (spec.ingress.copy_max, spec.ingress.has_breaker) == (9, True)
     assert spec.ingress.protocol is CopyProtocol.H2C
-    assert _one("").ingress.https is None
-    assert _one('[service.ingress]\nhttps = "both"').ingress.https is HttpsMode.BOTH
+    assert _one("").ingress.https is HttpsMode.BOTH
+    assert not _one("").ingress.declines_redirect
+    assert _one('[service.ingress]\nhttps = "both"').ingress.declines_redirect
     assert _one('[service.ingress]\ntls = "internal"').ingress.uses_ingress_ca
     assert _one('[service.ingress]\nhttps = "redirect"').ingress.https is HttpsMode.REDIRECT
     assert "both" in _problem('[service.ingress]\nhttps = "only"').allowed

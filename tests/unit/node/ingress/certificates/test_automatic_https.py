@@ -78,7 +78,7 @@ def test_removed_setting_leaves_the_domain_its_certificate():
 
 
 def test_explicit_https_wins():
-    assert Site().deploy(web(SHOP, https=HttpsMode.BOTH)) == ([SHOP], [])
+    assert Site().deploy(web(SHOP, declines_redirect=True)) == ([SHOP], [])
     assert Site().deploy(web("shop.test", acme=True)) == (["shop.test"], ["shop.test"])
 
 
@@ -127,4 +127,4 @@ def test_domain_that_a_rollout_drops_keeps_its_certificate_while_it_is_served():
 def test_cluster_with_nodes_of_the_previous_release_stores_what_they_would():
     site = Site()
     site.state.schema = 8
-    assert site.plan(web(SHOP, https=HttpsMode.BOTH, uses_ingress_ca=True), web(BLOG)) == (web(SHOP), web(BLOG))
+    assert site.plan(web(SHOP, declines_redirect=True, uses_ingress_ca=True), web(BLOG)) == (web(SHOP), web(BLOG))
