@@ -90,15 +90,7 @@ class Monitoring:
         local_events = LocalEvents(context.events, replica, cluster.reader, cluster.secrets.credentials.mask_text)
         self.events = EventQueries(local_events, cluster.peers, cluster.reader)
         store = SeriesStore(context.environment, trusts_clock=lambda: not is_in_doubt(clock))
-        host = HostMetrics(
-            context.data_path,
-            context.environment,
-            credentials,
-            clock,
-            monitored.gpus.metrics,
-            monitored.pool_metrics,
-            engine_directories=monitored.engine_directories,
-        )
+        host = _host_metrics(context, cluster, monitored)
         self._clock_watch = ClockWatch(clock, context.environment, cluster.peers, lambda: replica.state)
         silent_failures = SilentFailures(lambda: replica.state, context.observed, clock)
         monitored.on_log_lines.subscribe(silent_failures.add_lines)
@@ -237,3 +229,15 @@ def _expose(snapshot: MetricsSnapshot) -> tuple[bytes, str]:
     from node.monitoring.prometheus import exposition  # loaded by the first scrape
 
     return exposition.expose(snapshot), exposition.MEDIA
+
+
+def _host_metrics(context: NodeContext, cluster: ClusterServices, monitored: Monitored) -> HostMetrics:
+    return HostMetrics(
+        context.data_path,
+        context.environment,
+        cluster.trust.credentials,
+        context.clock,
+        monitored.gpus.metrics,
+        monitored.pool_metrics,
+        engine_directories=monitored.engine_directories,
+    )

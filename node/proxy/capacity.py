@@ -5,12 +5,12 @@ import resource
 from pathlib import Path
 from typing import Final
 
+from node.proxy.limits import CLIENTS_MIN
+
 CLIENT_BYTES: Final = 128 * 1024
 """A WebSocket over TLS after messages of 20 kB, with the kernel's part. An idle connection takes a third of that."""
 SHARE_OF_MEMORY: Final = 1 / 4
 """The rest is for the replicas."""
-CLIENTS_MIN: Final = 4096
-"""Even for a small host, because most clients are idle."""
 _SPARE_FILES_MIN: Final = 256
 _TRACKED_MAX_PATH: Final = Path("/proc/sys/net/netfilter/nf_conntrack_max")
 

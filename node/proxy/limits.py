@@ -4,10 +4,10 @@ from typing import Final
 
 import msgspec
 
-from node.proxy.capacity import CLIENTS_MIN
-
 HOP: Final = 2
 """A farther replica is picked only if it has this many fewer requests in flight per step of distance."""
+CLIENTS_MIN: Final = 4096
+"""Concurrent clients even on a small host, because most are idle."""
 WAKE_S: Final = 30.0
 """How long a request or connection waits for a service that has scaled to zero."""
 

@@ -62,8 +62,9 @@ from orca.model.ids import (
     Term,
     TokenId,
 )
-from orca.model.monitoring.doctor import DiskView, LinkKind, LinkView, NodeReport
+from orca.model.monitoring.doctor import LinkKind, LinkView, NodeReport
 from orca.model.monitoring.views import EventsReply
+from orca.model.nodes.disk_usage import DiskView
 from orca.model.nodes.facts import NodeAddresses, NodeFacts, RuntimeState
 from orca.model.nodes.members import MemberState, MemberView, NodesReply
 from orca.model.observation import Observation

@@ -4,7 +4,7 @@ import shutil
 from collections.abc import Iterator
 from pathlib import Path
 
-from orca.model.monitoring.doctor import DiskView
+from orca.model.nodes.disk_usage import DiskView
 
 
 def disks_of(*paths: str) -> Iterator[DiskView]:

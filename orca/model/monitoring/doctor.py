@@ -8,6 +8,7 @@ from orca.model.events import Severity
 from orca.model.ids import NodeId
 from orca.model.network.firewall import Firewall
 from orca.model.nodes.container_engine import ContainerEngine
+from orca.model.nodes.disk_usage import DiskView
 from orca.model.nodes.facts import RuntimeState
 from orca.model.observation import Observation
 from orca.model.units import WallMs
@@ -77,14 +78,6 @@ class TunnelReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
     problem: str = ""
     fix: str = ""
     limits: tuple[NetworkLimit, ...] = ()
-
-
-class DiskView(msgspec.Struct, frozen=True, kw_only=True):
-    """Disk space of a directory where the node stores data."""
-
-    path: str
-    free_bytes: int
-    total_bytes: int
 
 
 class ModelReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):

@@ -4,8 +4,6 @@ import enum
 
 import msgspec
 
-from orca.model.monitoring.doctor import DiskView
-
 
 class UsageKind(enum.Enum):
     """A kind of data on a node."""
@@ -29,6 +27,14 @@ class Usage(msgspec.Struct, frozen=True, kw_only=True):
     name: str = ""
     size_bytes: int | None
     to_free: str = ""
+
+
+class DiskView(msgspec.Struct, frozen=True, kw_only=True):
+    """Disk space of a directory where the node stores data."""
+
+    path: str
+    free_bytes: int
+    total_bytes: int
 
 
 class DiskReply(msgspec.Struct, frozen=True, kw_only=True):

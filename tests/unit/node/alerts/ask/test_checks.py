@@ -18,7 +18,8 @@ from orca.model.deploys.requests import FieldChange, RevisionView
 from orca.model.events import EventKind, Severity
 from orca.model.ingress.certificates import CertificatesReply, CertificateView
 from orca.model.ingress.routes import RoutesReply, RouteView
-from orca.model.monitoring.doctor import DiskView, DoctorReply, NodeExamination, NodeReport
+from orca.model.monitoring.doctor import DoctorReply, NodeExamination, NodeReport
+from orca.model.nodes.disk_usage import DiskView
 from orca.model.nodes.loss import NodeLoss, NodeLossReply
 from orca.model.nodes.members import MemberState, MemberView
 from orca.model.nodes.quorum import QuorumRole

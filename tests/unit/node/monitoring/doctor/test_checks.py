@@ -9,7 +9,6 @@ from node.monitoring.doctor.checks import fault_tolerance, find_problems
 from orca.model.events import Severity
 from orca.model.ids import NodeId
 from orca.model.monitoring.doctor import (
-    DiskView,
     Finding,
     HostReport,
     LinkKind,
@@ -24,6 +23,7 @@ from orca.model.monitoring.doctor import (
 )
 from orca.model.network.firewall import Firewall
 from orca.model.nodes.container_engine import ContainerEngine
+from orca.model.nodes.disk_usage import DiskView
 from orca.model.nodes.facts import RuntimeState
 from orca.model.spec.service import RuntimeKind
 from orca.model.units import WallMs
