@@ -73,10 +73,11 @@ def queries_for(name: str, caller: Service | None) -> list[ServiceQuery]:
         return [asked]
     queries = [ServiceQuery(linked or short, network.label, caller.project) for network in caller.networks]
 
-    # Docker also resolves `NAME.NETWORK`, which is the form that a reverse lookup gives.
+    # Docker also resolves `NAME.NETWORK`, as a reverse lookup gives it. Compose's name of the network works too.
     for network in caller.networks:
-        if network.docker_name and name.endswith(suffix := f".{network.docker_name}"):
-            queries.append(ServiceQuery(name.removesuffix(suffix), network.label, caller.project))
+        for suffix in {f".{network.docker_name}", f".{network.identity.lower()}"}:
+            if name.endswith(suffix):
+                queries.append(ServiceQuery(name.removesuffix(suffix), network.label, caller.project))
     return queries
 
 

@@ -14,6 +14,7 @@ from node.network.dns.snapshot import Container, DnsSnapshot, Network, Replica, 
 from node.network.service_directory import Attachments, Directory
 from orca.model.ids import AllocationId, NodeId, ServiceId
 from orca.model.replicas.allocation import Allocation, DesiredStatus, Phase
+from orca.model.spec.compose_labels import container_names
 from orca.model.spec.connectivity import (
     aliases_in,
     definition_of,
@@ -106,7 +107,8 @@ class SnapshotBuilder:
 
     def _service(self, record: ServiceRecord, replicas: tuple[Replica, ...]) -> Service:
         spec, placed = record.spec, self._state().allocation_table.of_service(record.id).values()
-        compose_names = replica_names(spec, 0)
+        # The last of a container's names is the numbered one, which spells the project as its file does.
+        compose_names = (*replica_names(spec, 0), *container_names(spec, 0)[-1:])
         preview = self._state().project_copies.get(spec.project)
         if preview is not None:
             compose_names += replica_names(replace(spec, project=preview.source), 0)
@@ -126,7 +128,7 @@ class SnapshotBuilder:
             ),
             size=None if spec.is_global else max(record.replicas, 1),
             host_names=() if is_run(spec) else tuple(map(str.lower, host_names(spec))),
-            compose_prefixes=tuple(name.lower().removesuffix("1") for name in compose_names),
+            compose_prefixes=tuple(dict.fromkeys(name.lower().removesuffix("1") for name in compose_names)),
             replicas=replicas,
             is_placed_here=any(one.node == self._own for one in placed),
             is_starting_here=any(one.service == record.id for one in self._starting),
@@ -156,11 +158,12 @@ class SnapshotBuilder:
                 continue
             container = self._container(record, one, attachments(), backends) if one.node == self._own else None
             if status.phase in _RUNNING or (status.phase is Phase.STARTING and container and container.by_network):
+                names = container_names(record.spec, one.slot) or replica_names(record.spec, one.slot)
                 replica = Replica(
                     allocation=one.id,
                     number=one.slot + 1,
                     address=status.address or (before.address if before and container is None else ""),
-                    name=replica_names(record.spec, one.slot)[0].lower(),
+                    name=names[0].lower(),
                     is_stopping=is_stopping,
                     container=container,
                 )

@@ -238,9 +238,9 @@ def test_every_name_crosses_hosts_and_an_internal_network_reaches_nothing_else(h
     for client in (near, both):
         for name in ("far", "box", "far.example.test", "sql", "inner-far-1"):
             assert client.version(client.resolve(name)) == "far", name
-    assert both.version(both.resolve("near")) == "near"
     assert near.resolve("both").startswith("198.18."), "a container's address would not survive a deploy"
     assert near.resolve("both.example.test") == near.resolve("both")
+    assert both.version(both.resolve("near")) == "near"
     assert both.version(both.resolve("other")) == "other"
     if default:
         subprocess.run([*routes, "add", *default], check=True)

@@ -65,7 +65,7 @@ def test_address_from_a_services_name_leads_to_the_service_and_that_from_a_repli
 
 def test_reverse_lookup_gives_a_name_that_resolves_back_but_none_of_another_network():
     assert ask(reverse(FAR), FAR).records == ["shop-poller-2.orca-shop-back"]
-    assert ask("shop-poller-2.orca-shop-back", FAR).records == [FAR]
+    assert ask("shop-poller-2.orca-shop-back").records == ask("shop-poller-2.shop_back").records == [FAR]
     assert ask(reverse(STRANGER), STRANGER).records is Unresolved.FORWARD
 
 

@@ -12,6 +12,7 @@ from node.network.dns.snapshot_builder import SnapshotBuilder
 from node.runtime.network_attachment_types import Attachment
 from orca.model.ids import ProjectName
 from orca.model.replicas.allocation import Phase
+from orca.model.spec.compose_labels import CONTAINER_NAME_LABEL, PROJECT_LABEL, SERVICE_LABEL
 from orca.model.spec.connectivity import with_network
 from orca.model.spec.service import PlacementSpec, ServiceMode
 from tests.support.consensus.desired_state import make_spec
@@ -82,6 +83,13 @@ def test_name_resolves_to_a_service_or_alias_in_the_same_project_and_network():
     assert seen.search("store") is seen.search("store-1") is seen.search("tasks.store") is None, "another project's"
     assert parse_name("orca.internal") is None
     assert parse_name("shop.orca.internal") is None
+
+
+def test_container_has_the_names_that_compose_gives_it():
+    labels = {PROJECT_LABEL: "my_shop", SERVICE_LABEL: "db", CONTAINER_NAME_LABEL: "Store"}
+    seen = Names(make_spec("db", project=ProjectName("my-shop"), labels=labels, replicas=1))
+    assert seen.search("my_shop-db-1", "my-shop") == seen.service("my-shop/db")
+    assert [replica.name for replica in seen.builder.current().services[0].replicas] == ["store"]
 
 
 def test_names_follow_a_deploy_and_an_unchanged_snapshot_is_the_same_object():
