@@ -13,6 +13,7 @@ STALL_STREAK: Final = "stall_streak"
 SERVICE_BLOCKED: Final = "blocked_replicas"
 REJECTED_PATHS: Final = "rejected_requests"
 SERVER_EXITED: Final = "server_exited"
+LEFT_STOPPED: Final = "left_stopped"
 STALLED_FOR: Final = "stalled_s"
 ERROR_SHARE: Final = ThresholdRule(
     figure="error_share",
@@ -166,6 +167,17 @@ RULES: Final = (
         began="exited",
         causes=(("it was shut down, and lacks `restart: always`", "its exit code is 0", "orca restart {name}"),),
         remedies=frozenset({RemedyAction.ROLLBACK, RemedyAction.RESTART}),
+    ),
+    RuleSpec(
+        rule=AlertRule.LEFT_STOPPED,
+        subject=SubjectKind.SERVICE,
+        # A nightly backup that stops a database for a few minutes should wake nobody.
+        thresholds=(_fault(LEFT_STOPPED, "it was stopped with `docker stop`", hold_s=5 * MINUTE),),
+        fires="when a replica that `docker stop` has stopped is not started within 5 minutes",
+        headline="{name} was stopped with `docker stop`, and has not been started since.",
+        causes=(
+            ("a backup tool has stopped it, and has not finished", "Docker sent its stop signal", "orca ps {name}"),
+        ),
     ),
     RuleSpec(
         rule=AlertRule.UNHEALTHY,

@@ -17,7 +17,7 @@ from node.monitoring.alert_rules.cluster import (
     TUNNEL_UNDERSIZED,
 )
 from node.monitoring.alert_rules.nodes import ALONE_SINCE, FIREWALL_BROKEN, NO_SUBNET, UNDIALABLE
-from node.monitoring.alert_rules.services import SERVER_EXITED, SERVICE_BLOCKED
+from node.monitoring.alert_rules.services import LEFT_STOPPED, SERVER_EXITED, SERVICE_BLOCKED
 from node.monitoring.timeseries.series_names import NODE, peer_subject, service_subject
 from node.network.setup import Network
 from orca.model.ids import NodeId
@@ -57,6 +57,7 @@ class FaultMetrics:
             LINK_FAILED: self._alive(facts.failed_links),
             SERVICE_BLOCKED: dict(self._blocked()),
             SERVER_EXITED: self._exited_servers(),
+            LEFT_STOPPED: self._stopped_by_docker(facts.id),
         }
 
     def _alone_since_s(self, node: NodeId) -> float:
@@ -88,6 +89,11 @@ class FaultMetrics:
             servers = [record.id for record in ended if is_exited_server(replica.state, record)]
             self._exited = {service_subject(service): 1.0 for service in servers}
         return self._exited
+
+    def _stopped_by_docker(self, node: NodeId) -> dict[str, float]:
+        """Each node reports its own replicas."""
+        statuses = map(self._observed.statuses.get, self._cluster.replica.state.allocation_table.of_node(node))
+        return {service_subject(status.service): 1.0 for status in statuses if status and status.is_stopped_by_docker}
 
     def _blocked(self) -> Iterator[tuple[str, float]]:
         """Only the leader knows them. A blocked rollout has its own deadline and alert."""

@@ -7,7 +7,7 @@ from orca.model.alerts.views import AlertRule
 _PAGE: Final = "orca/docs/troubleshooting.md"
 _RULES_BY_SECTION: Final = {
     "a-deploy-fails": (AlertRule.ROLLOUT_FAILED, AlertRule.WEBHOOK_FAILED, AlertRule.UPDATE_FAILED),
-    "a-replica-does-not-start": (AlertRule.START_FAILED, AlertRule.SERVICE_BLOCKED),
+    "a-replica-does-not-start": (AlertRule.START_FAILED, AlertRule.SERVICE_BLOCKED, AlertRule.LEFT_STOPPED),
     "a-replica-crashes-or-is-unhealthy": (
         AlertRule.CRASH_LOOP,
         AlertRule.COPY_FAILED,

@@ -46,6 +46,7 @@ class AlertRule(OpenEnum):
     REQUESTS_REJECTED = "requests-rejected"
     WORK_STALLED = "work-stalled"
     SERVER_EXITED = "server-exited"
+    LEFT_STOPPED = "left-stopped"
     NODE_MEMORY = "node-memory"
     DISK_PRESSURE = "disk-pressure"
     STORE_PRESSURE = "store-pressure"

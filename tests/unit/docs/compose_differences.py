@@ -39,10 +39,10 @@ DIFFERENCES = (
     ),
     Difference(
         "Updates",
-        "A new container [usually starts first](deploys.md#rollouts). A one-shot that has completed runs again only if "
-        "it has changed",
+        "A new container [usually starts first](deploys.md#rollouts). A one-shot that has completed keeps no stopped "
+        "container, and runs again only if it has changed",
         "No request fails, and a deploy that changes nothing does nothing",
-        ("web-1 overlaps with its successor", "once-1 runs again"),
+        ("web-1 overlaps with its successor", "once-1 runs again", "once-1 after stop"),
     ),
     Difference(
         "Images",
