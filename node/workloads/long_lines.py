@@ -1,4 +1,4 @@
-"""Put together the lines that a runtime has cut into pieces of 16 KiB. No I/O.
+"""Put together the lines that a runtime has cut into pieces of 16 KiB. Never blocks.
 
 Secrets are masked in the pieces first, because only they show where Docker has broken a character.
 """

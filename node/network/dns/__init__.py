@@ -10,7 +10,7 @@ end. It then starts the fallback server (`standby`), which runs the same server 
 resumes or the next one asks for the sockets. They never close, so a query that arrives in between is delayed, not lost.
 
 A container that is being called by a service gets the addresses of the calling replicas for its name, so that it can
-admit them by name: see `resolver`, `recent_calls` and `answer_redirects`.
+admit them by name: see `resolver`, `node.network.recent_calls` and `answer_redirects`.
 
 The sockets are not on port 53, which the ingress or another program may need on all addresses; see `port_redirect`.
 """

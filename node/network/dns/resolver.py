@@ -14,8 +14,8 @@ from functools import cached_property
 from typing import NamedTuple
 
 from node.network.dns.names import Kind, Named, NameIndex, is_internal_name, queries_for, reversed_address
-from node.network.dns.recent_calls import Call
 from node.network.dns.snapshot import Container, DnsSnapshot, Replica, Service
+from node.network.recent_calls import Call
 
 
 class Unresolved(enum.Enum):

@@ -2,18 +2,18 @@
 
 import contextlib
 from collections.abc import Callable, Collection
-from functools import partial
+from pathlib import Path
 from typing import Final
 
 import trio
 
 from node.network.dns import codec
 from node.network.dns.answer_redirects import AnswerRedirects
-from node.network.dns.forwarder import Upstream, receive_message, send_message
-from node.network.dns.recent_calls import read_calls
+from node.network.dns.forwarder import Upstream, read_text, receive_message, send_message
 from node.network.dns.resolver import Answer, Resolver, Unresolved
 from node.network.dns.snapshot import DnsSnapshot
 from node.network.dns.sockets import DnsSockets
+from node.network.recent_calls import Call, calls_to, table_path
 
 QUESTION_BYTES_MAX: Final = 4096
 WAITING_MAX: Final = 512
@@ -43,7 +43,7 @@ class DnsServer:
         self._caller_wait_s = caller_wait_s
         self._upstream = Upstream(sockets.udp.getsockname()[0])
         self._cached = Resolver(DnsSnapshot())
-        self._read_calls = partial(read_calls, sockets.udp.getsockname()[0])
+        self._calls_path = Path(table_path(sockets.udp.getsockname()[0]))
         self._redirects = AnswerRedirects()
         self._receiving = (trio.CancelScope(), trio.CancelScope())
         self._is_finished = trio.Event()
@@ -135,6 +135,9 @@ class DnsServer:
 
         is_early = isinstance(answer.records, list) and self._lacks_rules_for(resolver.addresses_of(client))
         return answer._replace(may_change=True) if is_early or resolver.needs_caller(question.name, client) else answer
+
+    def _read_calls(self, servers: Collection[str]) -> list[Call]:
+        return calls_to(servers, read_text(self._calls_path))
 
     def _resolver(self) -> Resolver:
         if (snapshot := self._snapshot()) is not self._cached.snapshot:

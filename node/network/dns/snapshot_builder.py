@@ -27,6 +27,7 @@ from orca.model.spec.connectivity import (
     replica_names,
 )
 from orca.model.spec.job_derivation import is_run
+from orca.model.spec.service import ServiceSpec
 
 _RUNNING: Final = frozenset({Phase.RUNNING, Phase.STOPPING})
 
@@ -107,8 +108,7 @@ class SnapshotBuilder:
 
     def _service(self, record: ServiceRecord, replicas: tuple[Replica, ...]) -> Service:
         spec, placed = record.spec, self._state().allocation_table.of_service(record.id).values()
-        # The last of a container's names is the numbered one, which spells the project as its file does.
-        compose_names = (*replica_names(spec, 0), *container_names(spec, 0)[-1:])
+        compose_names = replica_names(spec, 0)
         preview = self._state().project_copies.get(spec.project)
         if preview is not None:
             compose_names += replica_names(replace(spec, project=preview.source), 0)
@@ -128,7 +128,7 @@ class SnapshotBuilder:
             ),
             size=None if spec.is_global else max(record.replicas, 1),
             host_names=() if is_run(spec) else tuple(map(str.lower, host_names(spec))),
-            compose_prefixes=tuple(dict.fromkeys(name.lower().removesuffix("1") for name in compose_names)),
+            compose_prefixes=tuple(name.lower().removesuffix("1") for name in compose_names),
             replicas=replicas,
             is_placed_here=any(one.node == self._own for one in placed),
             is_starting_here=any(one.service == record.id for one in self._starting),
@@ -158,12 +158,11 @@ class SnapshotBuilder:
                 continue
             container = self._container(record, one, attachments(), backends) if one.node == self._own else None
             if status.phase in _RUNNING or (status.phase is Phase.STARTING and container and container.by_network):
-                names = container_names(record.spec, one.slot) or replica_names(record.spec, one.slot)
                 replica = Replica(
                     allocation=one.id,
                     number=one.slot + 1,
                     address=status.address or (before.address if before and container is None else ""),
-                    name=names[0].lower(),
+                    name=_container_name(record.spec, one.slot),
                     is_stopping=is_stopping,
                     container=container,
                 )
@@ -183,3 +182,9 @@ class SnapshotBuilder:
             namespace=own[0].namespace,
             is_only_backend=backends == [allocation.id],
         )
+
+
+def _container_name(spec: ServiceSpec, slot: int) -> str:
+    """A run has the labels of its service, but not its names."""
+    under_compose = () if is_run(spec) else container_names(spec, slot)
+    return (under_compose or replica_names(spec, slot))[0].lower()

@@ -15,9 +15,9 @@ from typing import Final
 
 from node.core.network.packet_mark import FOR_REPLICA
 from node.network.address_leases import DYNAMIC_ADDRESSES
-from node.network.dns.recent_calls import recording_match
 from node.network.forwarding_table import Container, Inherited, ServiceRoute, Table
 from node.network.iptables.verification import RulesByChain
+from node.network.recent_calls import recording_match
 from node.network.service_addresses import Reservation
 from node.network.subnet_plan import BRIDGE_PREFIX
 from orca.model.ids import ServiceId

@@ -4,12 +4,12 @@ import dnslib
 import pytest
 from msgspec.structs import replace
 
-from node.network.dns import answer_redirects, codec, recent_calls
+from node.network.dns import answer_redirects, codec
 from node.network.dns.answer_redirects import AnswerRedirects
 from node.network.dns.names import most_dots
-from node.network.dns.recent_calls import Call
 from node.network.dns.resolver import Resolver, Unresolved
 from node.network.dns.snapshot import Container, DnsSnapshot, Network, Replica, Service
+from node.network.recent_calls import Call, calls_to
 from tests.support.consensus.desired_state import make_spec
 
 BACK = Network(label="back", identity="shop_back", docker_name="orca-shop-back")
@@ -90,13 +90,11 @@ def test_dots_are_counted_only_in_names_that_the_client_can_resolve():
     assert most_dots(make_spec(project="shop", networks=("front",)), [dotted]) == 0
 
 
-def test_calls_are_read_from_the_kernels_table(tmp_path, monkeypatch):
-    monkeypatch.setattr(recent_calls, "_TABLES", tmp_path)
-    assert recent_calls.read_calls("198.18.0.1", [AGENT_AT]) == []
-
+def test_calls_are_read_from_the_kernels_table():
     pairs = [(FAR, AGENT_AT), (STRANGER, f"{AGENT_AT}0"), (AGENT_AT, FAR), (NEAR_IN_BACK, AGENT_AT)]
-    (tmp_path / "orca-c6120001").write_text("".join(f"9 {client}:0->{server}:0 6 6 1\n" for client, server in pairs))
-    assert recent_calls.read_calls("198.18.0.1", [AGENT_AT]) == [(FAR, AGENT_AT), (NEAR_IN_BACK, AGENT_AT)]
+    listing = "".join(f"9 {client}:0->{server}:0 6 6 1\n" for client, server in pairs)
+    assert calls_to([AGENT_AT], listing) == [(FAR, AGENT_AT), (NEAR_IN_BACK, AGENT_AT)]
+    assert calls_to([AGENT_AT], "") == []
 
 
 async def test_redirect_is_written_once_and_ends_when_the_address_is_given_as_a_replicas(monkeypatch):

@@ -1,4 +1,4 @@
-"""Ask the kernel which containers are calling a container of this host.
+"""The kernel's record of which containers are calling a container of this host. No I/O.
 
 A rule with iptables' match `hashlimit` keeps an entry for each pair of addresses, and limits nothing. Reading those few
 entries takes microseconds, while listing the tracked connections would delay every lookup by milliseconds.
@@ -6,12 +6,10 @@ entries takes microseconds, while listing the tracked connections would delay ev
 
 from collections.abc import Collection
 from ipaddress import IPv4Address
-from pathlib import Path
 from typing import Final, NamedTuple
 
 KEPT_MS: Final = 10_000
 """A server checks its client soon after the client has sent something."""
-_TABLES: Final = Path("/proc/net/ipt_hashlimit")
 
 
 class Call(NamedTuple):
@@ -29,13 +27,13 @@ def recording_match(node: IPv4Address | str) -> str:
     )
 
 
-def read_calls(node: str, servers: Collection[str]) -> list[Call]:
-    """Return the recent calls to the addresses `servers`; none if the kernel does not record them."""
-    try:
-        listing = (_TABLES / _table_name(node)).read_text()
-    except OSError:
-        return []
+def table_path(node: str) -> str:
+    """Return the file in which the kernel lists the entries of the node with the address `node`."""
+    return f"/proc/net/ipt_hashlimit/{_table_name(node)}"
 
+
+def calls_to(servers: Collection[str], listing: str) -> list[Call]:
+    """Return the calls to the addresses `servers` in the `listing` of that file."""
     calls: list[Call] = []
     for server in servers:
         # An entry reads `SECONDS CLIENT:0->SERVER:0 CREDIT...`.
