@@ -48,7 +48,8 @@ def assemble(documents: Sequence[Node], context: Context) -> Node | None:
     """Merge parsed `documents` in order. Problems are recorded in `context.findings`."""
     assembler = _Assembler(context)
     document = assembler.merged(documents, _Scope(".", context.environment))
-    if document is None:
+    # Without the end of a chain, the reader would complain of missing services and images.
+    if document is None or assembler.is_too_deep:
         return None
     check_included_settings(assembler.included_settings, document, context.findings)
     return with_working_directory(document, context.working_directory)
@@ -57,6 +58,7 @@ def assemble(documents: Sequence[Node], context: Context) -> Node | None:
 class _Assembler:
     def __init__(self, context: Context) -> None:
         self.included_settings: list[tuple[str, Item]] = []
+        self.is_too_deep = False
         self._context = context
         self._bases: dict[tuple[str, tuple[str, ...]], dict[str, Node] | None] = {}
 
@@ -132,6 +134,7 @@ class _Assembler:
             return None
         if len(scope.trail) >= NESTING_MAX:
             item.refuse(f"`include` is nested too deeply at {shown(files[0])}", f"at most {NESTING_MAX} levels")
+            self.is_too_deep = True
             return None
         directory = posixpath.normpath(directory or posixpath.dirname(names[0]))
         inner = join_path(scope.directory, directory)
@@ -199,6 +202,7 @@ class _Assembler:
             return service
         if len(trail) > NESTING_MAX:
             item.refuse(f"`extends` is nested too deeply at service {shown(wanted)}", f"at most {NESTING_MAX} levels")
+            self.is_too_deep = True
             return service
         base = without_tags(self._extended(wanted, file, services, scope, trail), SERVICE)
         values, characters = size_of(base)

@@ -188,7 +188,8 @@ def documented(words):
 def test_limit_is_exact_and_named_in_its_error_and_in_the_manual(row, words, limit, files_with):
     assert problems_of(files_with(limit)) == []
     problems = problems_of(files_with(limit + 1))
-    assert any(words in problem and re.search(rf"\b{limit}\b", problem) for problem in problems), problems
+    assert problems
+    assert all(words in problem and re.search(rf"\b{limit}\b", problem) for problem in problems), problems
     assert f"{limit:,}" in documented(row)
 
 
