@@ -11,6 +11,7 @@ from typing import Final
 from orca.model.apps.data_paths import KNOWN_PATHS
 from orca.model.network.allowed_hosts import FORMS, parse_rule
 from orca.model.secrets.references import SECRET_NAME, referenced_secrets
+from orca.model.spec.compose_labels import CONTAINER_NAME_LABEL, PROJECT_LABEL, SERVICE_LABEL
 from orca.model.spec.ingress import why_not_public
 from orca.model.spec.rollout import DeployStrategy, UpdateOrder
 from orca.model.spec.service import (
@@ -69,6 +70,8 @@ _REFERENCE_ALLOWED: Final = "${secrets.NAME}, where NAME has letters, digits, '_
 _HEALTHCHECK_MAX: Final = 2**32
 _KEY_CHARACTERS_MAX: Final = 512
 _PATH_CHARACTERS_MAX: Final = 4096
+_ADDED_LABELS: Final = frozenset({PROJECT_LABEL, SERVICE_LABEL, CONTAINER_NAME_LABEL})
+"""The Compose reader adds these, so they do not count against the user's."""
 _COUNTED: Final = {
     "env": "environment variables",
     "labels": "labels",
@@ -131,7 +134,8 @@ def _counts(spec: ServiceSpec) -> Iterator[Fault]:
     if len(spec.ports) > PORTS_MAX:
         yield too_many("ports", "ports", len(spec.ports), PORTS_MAX)
     for path, what in _COUNTED.items():
-        if (count := len(getattr(spec, path))) > ENTRIES_MAX:
+        entries = spec.labels.keys() - _ADDED_LABELS if path == "labels" else getattr(spec, path)
+        if (count := len(entries)) > ENTRIES_MAX:
             yield too_many(path, f"{what} in one service", count, ENTRIES_MAX)
 
 
