@@ -208,7 +208,7 @@ class Directory:
         """Return the virtual address of a service, and the known addresses of its replicas on other nodes."""
         state = self._state()
         remote = (one.id for one in state.allocation_table.of_service(service).values() if one.node != self.own)
-        return [str(self.address_of(state.services[service])), *filter(None, map(self.remote_address, remote))]
+        return [str(self.address_of(self.services()[service])), *filter(None, map(self.remote_address, remote))]
 
     def hold_of_call(self, caller: AllocationId | None, service: ServiceId) -> WriteHold | None:
         """Return the ownership that must confirm the replies of `service` to `caller`; None if they are not held."""

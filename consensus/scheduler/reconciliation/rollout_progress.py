@@ -14,7 +14,7 @@ from consensus.scheduler.reconciliation.staged_rollout import describe, desired_
 from consensus.state.cluster import ServiceRecord
 from consensus.state.commands import RolloutUpdate
 from consensus.state.handlers.deploys.jobs import BEFORE, is_job_awaited, job_id
-from consensus.state.queries.services.stop_order import KILL_S, stop_time_s
+from consensus.state.queries.services.stop_order import KILL_S
 from consensus.state.queries.updates.status import is_timed_by_update
 from orca.model.ids import display_name
 from orca.model.replicas.allocation import AllocationStatus, DesiredStatus, Health, Phase
@@ -240,7 +240,8 @@ def _awaits_its_turn(
     for one in (one for service in (record.id, *situation.state.removed) for one in situation.allocations[service]):
         status, spec = situation.statuses.get(one.id), situation.state.spec_of(one)
         if status is not None and status.phase is Phase.STOPPING and spec.project == record.spec.project:
-            allowed_s = stop_time_s(spec) + KILL_S
+            # Requests in flight get the grace period, and then the process does.
+            allowed_s = max(spec.drain_timeout_s, spec.stop_timeout_s) + spec.stop_timeout_s + KILL_S
             if not status.is_unknown and situation.now_ms < status.since_ms + allowed_s * 1000:
                 return True
     return False

@@ -7,6 +7,7 @@ import msgspec
 from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
+from consensus.state.queries.services.stop_order import ending_services
 from node.network.address_leases import Lease
 from node.network.held_projects import guarded_projects, project_hold
 from node.network.packet_hold.policy import Holds, ResolvedNames, Sender, sender_of
@@ -86,9 +87,11 @@ class Planner:
         by_address = {address: senders[one.allocation] if one.allocation else None for address, one in holders.items()}
         held = {address: sender for address, sender in by_address.items() if sender is not None}
         insiders = {}
+        ending = ending_services(state).values() if held else ()
         for project in sorted({sender.project for sender in held.values()}):
             addresses = {address for address, holder in holders.items() if holder.project == project}
-            for service in state.service_table.of_projects(project):
+            removed = (service for service in ending if service.spec.project == project)
+            for service in (*state.service_table.of_projects(project), *removed):
                 addresses.update(self._cluster_addresses(service.id))
             insiders[project] = frozenset(addresses)
 

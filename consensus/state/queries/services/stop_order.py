@@ -63,8 +63,8 @@ def stops_in_order(state: ClusterState, replica: Allocation) -> bool:
 
 
 def stop_time_s(spec: ServiceSpec) -> float:
-    """Return how long a replica may take to stop: requests in flight get the grace period, then the process does."""
-    return max(spec.drain_timeout_s, spec.stop_timeout_s) + spec.stop_timeout_s
+    """Return how long a replica may take to drain and stop."""
+    return spec.drain_timeout_s + spec.stop_timeout_s
 
 
 def ordered_stop_time_s(state: ClusterState, replicas: Iterable[Allocation]) -> float:

@@ -90,6 +90,12 @@ def test_inside_of_a_project_is_its_services_and_replicas_on_every_node(host):
     assert host.plan().insiders == {"shop": {*virtual, *ADDRESSES["shop/worker"], REMOTE}}
 
 
+def test_removed_service_stays_inside_while_its_replicas_stop(host):
+    before = host.plan().insiders
+    host.world.remove("shop/web")
+    assert host.plan().insiders == before
+
+
 def test_replica_is_covered_before_its_container_exists(host):
     host.containers = []
     plan = host.plan({"10.0.1.99": Lease("shop/worker.1", (host.local["shop/worker"],))})
