@@ -1,0 +1,1 @@
+"""One project under the real Docker Compose and under Orca."""
