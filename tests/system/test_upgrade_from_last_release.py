@@ -333,24 +333,43 @@ def test_history_of_the_last_release_is_restored_and_the_restore_is_undone(comme
     comments.check_integrity()
 
 
-def test_unchanged_deploy_after_the_upgrade_replaces_no_container(cluster, comments, ledger):
+def test_first_deploy_after_the_upgrade_gives_the_containers_of_compose_and_the_next_keeps_them(cluster, comments):
+    (before,) = cluster.ready_replicas("comments/isso")
+    comments.shell("orca deploy").good()
+
+    (after,) = cluster.ready_replicas("comments/isso")
+    assert [replica.container["HostConfig"]["Init"] for replica in (before, after)] == [True, False]
+    assert after.container["Config"]["Labels"]["com.docker.compose.service"] == "isso"
+    assert set(comments.visitors.acknowledged) <= comments.stored()
+
     containers = cluster.container_starts()
     comments.shell("orca deploy").good()
+    assert cluster.container_starts() == containers
+
+
+@pytest.mark.long
+def test_first_deploy_of_a_replicated_database_after_the_upgrade_keeps_its_rows(cluster, ledger):
+    ledger.deploy()
+    containers = cluster.container_starts()
     ledger.deploy()
     assert cluster.container_starts() == containers
+    ledger.settle()
+    ledger.check()
 
 
 def test_push_finds_the_directory_and_uses_the_stored_variables_or_waits_for_them(commit, cluster):
     laptop = cluster.workstation
     push = ("git", "-C", "notes", "push", "orca::notes", "main")
     cluster.orca("start", "notes/web")
-    containers = cluster.container_starts()
 
     if commit not in {LAST_RELEASE, RELEASE_0_6}:
         assert "has not stored: KEY; nothing was changed" in laptop.run(*push).err
         cluster.orca("deploy", "notes")
     laptop.run(*push).good()
 
+    # The directory has the files that git lacks, so this shows that the push had all of them.
+    containers = cluster.container_starts()
+    cluster.orca("deploy", "notes")
     assert cluster.container_starts() == containers
     assert cluster.orca("exec", "notes/web", "--", "sh", "-c", "echo $KEY; cat /data/note").out == "real\nsaved\n"
 

@@ -141,9 +141,9 @@ def test_passwords_of_the_old_release_are_encrypted_in_place(cluster):
     assert cluster.container_starts() == before
 
 
-def test_unchanged_deploy_after_the_upgrade_replaces_no_container(cluster):
+def test_unchanged_service_file_after_the_upgrade_replaces_no_container(cluster):
+    cluster.hosts[0].orca("deploy", "compose.yaml").good()  # this replaces its containers with those of Compose
     before = cluster.container_starts()
-    cluster.hosts[0].orca("deploy", "compose.yaml").good()
     cluster.hosts[0].deploy("".join(map(server, SERVERS)) + echo("recent", node="n1"))
     cluster.orca("volume", "standby", "default/a")
     assert cluster.container_starts() == before

@@ -207,7 +207,8 @@ class Cluster:
 
     def container_starts(self):
         """Identify every running container, such that a replacement or a restart changes the result."""
-        return {(one.container["Name"], one.container["State"]["StartedAt"]) for one in self.replicas()}
+        containers = [replica.container for replica in self.replicas()]
+        return {(container["Id"], container["State"]["StartedAt"]) for container in containers}
 
     def assert_blocked(self, service):
         """Assert that the service waits for its lost data, with an alert, instead of starting empty."""
