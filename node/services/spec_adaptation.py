@@ -24,6 +24,7 @@ from orca.model.ingress.published_ports import (
     wants_relay,
 )
 from orca.model.nodes.facts import NodeFacts
+from orca.model.spec.compose_labels import PROJECT_LABEL, compose_project_of, is_from_compose
 from orca.model.spec.service import RuntimeKind, ServiceSpec, without_reservation
 from orca.model.volumes.storage import image_volume_paths
 
@@ -114,6 +115,20 @@ def _has_append_only_file(state: ClusterState, service: ServiceId) -> bool:
     if record is None:
         return state.data_settings_of(service).has_append_only_file
     return record.spec.has_append_only_file
+
+
+def with_project_spelling(state: ClusterState, specs: Sequence[ServiceSpec]) -> Iterator[ServiceSpec]:
+    """Keep each project's name as its containers' labels already spell it.
+
+    It is `my_shop` from a directory of that name but `my-shop` from a push, which must not replace the replicas.
+    """
+    deployed = state.service_table.of_projects(*{spec.project for spec in specs})
+    spellings = {
+        record.spec.project: compose_project_of(record.spec) for record in deployed if is_from_compose(record.spec)
+    }
+    for spec in specs:
+        spelling = spellings.get(spec.project) or compose_project_of(spec)
+        yield replace(spec, labels={**spec.labels, PROJECT_LABEL: spelling}) if is_from_compose(spec) else spec
 
 
 def with_stored_marks(state: ClusterState, spec: ServiceSpec) -> ServiceSpec:

@@ -37,6 +37,7 @@ from node.services.restores.undone_warnings import undone_by_deploy
 from node.services.settings_files import choose_mounts
 from node.services.spec_adaptation import (
     with_append_only_setting,
+    with_project_spelling,
     with_relayed_ports,
     with_server_volume,
     with_stored_marks,
@@ -151,7 +152,8 @@ class DeployPlanner:
         request, warnings = choose_mounts(self.replica.state, request, files, is_confined=is_confined)
 
         nodes = [facts for facts in self.observed.nodes.values() if not facts.is_witness]
-        specs = (with_relayed_ports(self.replica.state, nodes, spec, is_confined=is_confined) for spec in request.specs)
+        specs = with_project_spelling(self.replica.state, request.specs)
+        specs = (with_relayed_ports(self.replica.state, nodes, spec, is_confined=is_confined) for spec in specs)
         specs = (with_supported_reservation(self.replica.state, spec) for spec in specs)
         source = None if request.copy is None else request.copy.source
         adapted = with_automatic_https(

@@ -285,7 +285,9 @@ def test_checkout_on_the_server_keeps_its_directory_and_its_saved_settings(proje
 
     # The first deploy from elsewhere records which files the directory has, and replaces no replica for that.
     project.push().good()
-    assert all(value.endswith(FOUND_IN_PLACE) for value in project.spec["labels"].values())
+    tracked = [value for name, value in project.spec["labels"].items() if name.startswith("orca.")]
+    assert tracked
+    assert all(value.endswith(FOUND_IN_PLACE) for value in tracked)
     project.deploy(cwd=project.clone())
     project.deploy()
     assert project.revision == 2

@@ -92,6 +92,7 @@ class Project:
         # Compose rejects a buildx that has no version, as conda-forge's.
         done = compose(self.directory, *arguments, environment={"DOCKER_BUILDKIT": "0"})
         assert done.returncode == 0, done.stderr
+        return done.stdout
 
     def orca(self, *arguments):
         return self.node.cli(*arguments, cwd=self.directory, timeout_s=240).good()
@@ -237,12 +238,13 @@ def facts(project):
     project.compose("down", "--volumes")
     project.remove_leftovers()
 
+    services = project.compose("config", "--services").replace("_", "-").split()
     of_orca = play(
         project,
         up=partial(project.orca, "deploy", "--yes"),
         restart=partial(project.orca, "restart"),
-        stop=partial(project.orca, "stop", project.orca_name),
-        start=partial(project.orca, "start", project.orca_name),
+        stop=partial(project.orca, "stop", *services),
+        start=partial(project.orca, "start", *services),
         down=partial(project.orca, "down", project.orca_name, "--yes"),
         restart_patience_s=PATIENCE_S,
     )
