@@ -27,7 +27,6 @@ from orca.model.secrets.references import fill_environment
 from orca.model.spec.service import RuntimeKind, ServiceSpec, WasmModule
 from orca.model.units import WallMs
 
-SIGKILL_EXIT_CODE: Final = 137
 DISPLACED: Final = "the service whose namespace it shares was restarted"
 """The `detail` of an exit that is no fault of the workload."""
 

@@ -95,7 +95,7 @@ def allocation_view(
         progress=status.progress,
         health=status.health,
         is_displaced=status.is_displaced,
-        was_killed=status.was_killed,
+        is_stop_overdue=status.is_stop_overdue,
         has_immovable_files=status.has_immovable_files,
         files_left_in_a_drain=status.stray_files if status.stray_files and is_interchangeable(spec) else (),
         fence=fence,

@@ -56,7 +56,7 @@ class ReplicaChanged(msgspec.Struct, frozen=True, kw_only=True):
     reason: str = ""
     restarts: int = 0
     progress: PrepareProgress | None = None
-    was_killed: bool = False
+    is_stop_overdue: bool = False
 
 
 class ServiceFailure(msgspec.Struct, frozen=True, kw_only=True):
@@ -381,5 +381,5 @@ def replica_change(replica: AllocationView) -> ReplicaChanged:
         reason=replica.reason,
         restarts=replica.restarts,
         progress=replica.progress,
-        was_killed=replica.was_killed,
+        is_stop_overdue=replica.is_stop_overdue,
     )

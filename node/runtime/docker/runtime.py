@@ -77,7 +77,6 @@ from node.runtime.docker.volume.volumes import EngineName, Volumes
 from node.runtime.image_identity import LocalImage
 from node.runtime.interface import (
     DISPLACED,
-    SIGKILL_EXIT_CODE,
     ExecRequest,
     ExecSession,
     Instance,
@@ -129,6 +128,7 @@ REMOVAL_TIMEOUT_S: Final = 30.0
 FOREIGN_ADDRESS_STOP_S: Final = 2.0
 FRESH_S: Final = 3.0
 """A container that was created ahead of its turn has its image and networks checked again only after this long."""
+SIGKILL_EXIT_CODE: Final = 137
 _VACANT: Final[Mapping[str, Attachment]] = MappingProxyType({})
 """The addresses of a container that is known to have stopped, until its next inspection."""
 

@@ -13,7 +13,7 @@ import msgspec
 import structlog
 import trio
 
-from node.runtime.interface import SIGKILL_EXIT_CODE, InstanceState, Runtime, Workload
+from node.runtime.interface import InstanceState, Runtime, Workload
 from node.workloads.reconciler.events_and_effects import (
     Action,
     ActionEnded,
@@ -30,10 +30,12 @@ from node.workloads.reconciler.events_and_effects import (
     StartProbes,
     StatusChanged,
     StatusDropped,
+    StopOverdue,
     StopProbes,
     Tick,
 )
 from node.workloads.reconciler.machine import Reconciler
+from orca.client.task_scope import task_scope
 from orca.config import ReconcilerConfig
 from orca.errors import InstanceNotFoundError, OrcaError, RuntimeFailedError, RuntimeUnavailableError
 from orca.model.ids import AllocationId
@@ -52,6 +54,9 @@ PROGRESS_BACKLOG_MAX = 1000
 LaunchAttached = Callable[[Runtime, Workload], Awaitable[str]]
 """Launches a run together with its client. Returns why it must never start, or nothing on success."""
 
+OVERDUE_NOTICE_S = 2.0
+"""A stop is reported this long before the kill. After it, the replica is gone too soon for a client to notice."""
+
 
 class ActionResult(msgspec.Struct, frozen=True, kw_only=True):
     """The result of an action. `final_error` is the reason why a workload must never start."""
@@ -59,7 +64,6 @@ class ActionResult(msgspec.Struct, frozen=True, kw_only=True):
     endpoints: tuple[Endpoint, ...] = ()
     has_ended: bool = False
     is_interrupted: bool = False
-    was_killed: bool = False
     final_error: str = ""
 
 
@@ -215,7 +219,6 @@ class ReconcilerDriver:
             endpoints=done.endpoints,
             has_ended=done.has_ended,
             is_interrupted=done.is_interrupted,
-            was_killed=done.was_killed,
         )
 
     # ----------------------------------------------------------------- actions
@@ -278,12 +281,15 @@ class ReconcilerDriver:
         return ActionResult()
 
     async def _stop(self, order: RunAction) -> ActionResult:
-        runtime = self._runtimes[order.kind]
-        kills_at = trio.current_time() + order.timeout_s
-        await runtime.stop(order.allocation, order.timeout_s)
-        if not order.timeout_s or trio.current_time() < kills_at:
-            return ActionResult()
-        return ActionResult(was_killed=(await runtime.status(order.allocation)).exit_code == SIGKILL_EXIT_CODE)
+        async def report_overdue() -> None:
+            await trio.sleep(max(order.timeout_s - OVERDUE_NOTICE_S, order.timeout_s / 2))
+            self.post(StopOverdue(allocation=order.allocation))
+
+        async with task_scope() as tasks:
+            if order.timeout_s:
+                tasks.start_soon(report_overdue)
+            await self._runtimes[order.kind].stop(order.allocation, order.timeout_s)
+        return ActionResult()
 
     async def _remove(self, order: RunAction) -> ActionResult:
         await self._host.keep_log(order.kind, order.allocation)

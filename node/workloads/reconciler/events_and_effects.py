@@ -90,14 +90,19 @@ class PrepareProgressed(_Value, frozen=True):
     progress: PrepareProgress
 
 
+class StopOverdue(_Value, frozen=True):
+    """A workload has not exited on its stop signal, and its grace period is about to end."""
+
+    allocation: AllocationId
+
+
 class ActionEnded(_Value, frozen=True):
     """An action finished; `error` is empty on success.
 
     `is_unavailable`: the engine did not respond, so the outcome is unknown. `is_missing`: the instance does not exist.
     `has_ended`: the action succeeded, but the workload has already exited. `is_interrupted`: the exit that
     `EXPLAIN_EXIT` examined was caused from outside. `is_final`: the failed launch must not be retried.
-    `is_runtime_fault`: the error is the runtime's, and not from one of Orca's own checks. `was_killed`: the workload
-    has outlasted the timeout of `STOP`.
+    `is_runtime_fault`: the error is the runtime's, and not from one of Orca's own checks.
     """
 
     allocation: AllocationId
@@ -109,7 +114,6 @@ class ActionEnded(_Value, frozen=True):
     is_final: bool = False
     is_runtime_fault: bool = False
     is_interrupted: bool = False
-    was_killed: bool = False
     endpoints: tuple[Endpoint, ...] = ()
 
 
@@ -128,6 +132,7 @@ type Event = (
     | ListFailed
     | RuntimeReported
     | PrepareProgressed
+    | StopOverdue
     | ActionEnded
     | HealthChanged
 )

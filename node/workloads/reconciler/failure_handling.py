@@ -12,7 +12,9 @@ from node.workloads.reconciler.replica_table import ReplicaTable
 from orca.config import ReconcilerConfig
 from orca.model.events import EventKind, Severity
 from orca.model.replicas.allocation import Phase
-from orca.model.spec.service import RestartPolicy
+from orca.model.replicas.failure_hints import describe_overdue_stop
+from orca.model.spec.compose_labels import is_from_compose
+from orca.model.spec.service import ContainerImage, RestartPolicy
 from orca.model.units import Instant, WallMs, format_duration
 from orca.timing.backoff import Backoff
 from orca.timing.clock_rng_ids import Rng
@@ -115,6 +117,17 @@ class FailureHandler:
             return
         self._count_exit(replica)
         self.back_off(replica, _REMOVED, EventKind.ALLOCATION_RESTARTING)
+
+    def on_stop_overdue(self, replica: AllocationState) -> None:
+        """Name `init: true` for a replica that is about to be killed: PID 1 ignores signals that it does not catch."""
+        spec = None if replica.assignment is None else replica.assignment.spec
+        if spec is None or not is_from_compose(spec) or not isinstance(spec.source, ContainerImage):
+            return
+        # A busy engine may still be cleaning up after an exit.
+        if replica.is_running and not spec.source.init:
+            self._table.report(replica, is_stop_overdue=True)
+            message = describe_overdue_stop(replica.name)
+            self._table.record_event(replica, EventKind.ALLOCATION_WARNED, message, Severity.WARNING)
 
     def on_stopped(self, replica: AllocationState) -> None:
         """Handle the completion of a requested stop."""

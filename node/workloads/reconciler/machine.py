@@ -30,6 +30,7 @@ from node.workloads.reconciler.events_and_effects import (
     PrepareProgressed,
     RuntimeReported,
     StatusDropped,
+    StopOverdue,
     Tick,
 )
 from node.workloads.reconciler.exit_policy import depends_on_cause
@@ -48,9 +49,7 @@ from orca.config import ReconcilerConfig
 from orca.model.events import EventKind, Severity
 from orca.model.ids import AllocationId, NodeId
 from orca.model.replicas.allocation import AllocationStatus, Health, Phase
-from orca.model.replicas.failure_hints import describe_kill
-from orca.model.spec.compose_labels import is_from_compose
-from orca.model.spec.service import ContainerImage, RestartPolicy, RuntimeKind, ServiceSpec
+from orca.model.spec.service import RestartPolicy, RuntimeKind, ServiceSpec
 from orca.model.units import Instant, WallMs
 from orca.timing.clock_rng_ids import Rng
 
@@ -104,6 +103,8 @@ class Reconciler:
                 replica = self._table.allocations.get(event.allocation)
                 if replica is not None and replica.action is Action.PREPARE:
                     self._table.report(replica, progress=event.progress)
+            case StopOverdue():
+                self._failures.on_stop_overdue(self._table.allocations[event.allocation])
             case ActionEnded():
                 self._on_action_ended(event)
             case HealthChanged():
@@ -496,21 +497,11 @@ class Reconciler:
                 replica.is_drained = True
                 self._table.record_event(replica, EventKind.ALLOCATION_DRAINED, f"{replica.name} is drained")
             case Action.STOP:
-                if event.was_killed:
-                    self._report_kill(replica)
                 self._failures.on_stopped(replica)
             case Action.REMOVE:
                 replica.instance = None
             case _:
                 assert_never(event.action)
-
-    def _report_kill(self, replica: AllocationState) -> None:
-        """Name `init: true` for a replica that has outlasted its grace period. PID 1 ignores an unhandled signal."""
-        spec = None if replica.assignment is None else replica.assignment.spec
-        if spec is None or not is_from_compose(spec) or not isinstance(spec.source, ContainerImage) or spec.source.init:
-            return
-        self._table.report(replica, was_killed=True)
-        self._table.record_event(replica, EventKind.ALLOCATION_STOPPED, describe_kill(replica.name), Severity.WARNING)
 
     def _on_unavailable(self, replica: AllocationState, error: str) -> None:
         # The outcome is unknown, so it does not count as a failure; the next listing will show.
@@ -544,7 +535,7 @@ class Reconciler:
         replica.launched_at = self._table.now
         replica.is_drained = replica.is_exit_unexplained = replica.was_kept = False
         mark_running(replica, is_new_run=event.action is Action.LAUNCH)
-        self._table.report(replica, has_failed_to_start=False, is_displaced=False, was_killed=False)
+        self._table.report(replica, has_failed_to_start=False, is_displaced=False, is_stop_overdue=False)
         if replica.early_exit or event.has_ended:
             # The exit may belong to this run or the previous one. Send no traffic until a listing confirms.
             replica.is_unsure = True

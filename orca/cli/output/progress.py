@@ -25,7 +25,7 @@ from orca.commands.rollout_tracker import GoalKind, ReplicaChanged, ServiceProgr
 from orca.model.deploys.requests import ChangeAction, ServiceChange
 from orca.model.ids import display_name
 from orca.model.replicas.allocation import Phase
-from orca.model.replicas.failure_hints import describe_kill
+from orca.model.replicas.failure_hints import describe_overdue_stop
 from orca.model.services.views import RolloutState
 from orca.model.units import format_bytes, format_duration
 
@@ -109,7 +109,10 @@ class ProgressView:
     def _waiting(self, services: tuple[ServiceProgress, ...], changes: tuple[ReplicaChanged, ...]) -> None:
         self._last_printed.pop("node", None)
         for change in changes:
-            if change.was_killed and (text := describe_kill(display_name(change.service))) not in self.warnings:
+            if (
+                change.is_stop_overdue
+                and (text := describe_overdue_stop(display_name(change.service))) not in self.warnings
+            ):
                 self(SpecWarning(text=text))
         if self.console.is_quiet or self.console.as_json:
             return

@@ -97,7 +97,7 @@ class AllocationStatus(msgspec.Struct, frozen=True, kw_only=True):
     `is_displaced` means that it waits to start again, because the service whose namespace it shares was restarted.
     `has_immovable_files` means that its data outside the volumes would not reach a successor on another node.
     `is_stopped_by_docker` means that someone has stopped it with `docker stop`, so that it waits to be started.
-    `was_killed` means that it has no init, and that its stop signal has not ended it in time.
+    `is_stop_overdue` means that it has no init, has not exited on its stop signal, and is about to be killed.
     """
 
     allocation: AllocationId
@@ -129,4 +129,4 @@ class AllocationStatus(msgspec.Struct, frozen=True, kw_only=True):
     is_displaced: bool = False
     has_immovable_files: bool = False
     is_stopped_by_docker: bool = False
-    was_killed: bool = False
+    is_stop_overdue: bool = False

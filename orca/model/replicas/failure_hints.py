@@ -16,9 +16,9 @@ def split_hint(reason: str) -> tuple[str, str]:
     return message, hint
 
 
-def describe_kill(name: str) -> str:
-    """Say that a replica of the Compose service `name` did not stop in time, and what to do."""
+def describe_overdue_stop(name: str) -> str:
+    """Say that a replica of a Compose service does not stop in time, and what to do."""
     return (
-        f"{name} did not exit on its stop signal, and was killed; add `init: true` to the service, "
+        f"{name} has not exited on its stop signal, and is about to be killed; add `init: true` to the service, "
         "or raise `stop_grace_period` if it needs more time"
     )

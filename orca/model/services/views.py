@@ -42,7 +42,7 @@ class AllocationView(View, frozen=True):
     `is_displaced` means that it waits to start again, because the service whose namespace it shares was restarted.
     `has_immovable_files` means that its data outside its volumes would not reach a successor on another node.
     `files_left_in_a_drain` names such data of a replica that moves only after its successor has started.
-    `was_killed` means that it has no init, and that its stop signal has not ended it in time.
+    `is_stop_overdue` means that it has no init, has not exited on its stop signal, and is about to be killed.
     """
 
     id: AllocationId
@@ -71,7 +71,7 @@ class AllocationView(View, frozen=True):
     is_displaced: bool = False
     has_immovable_files: bool = False
     files_left_in_a_drain: tuple[str, ...] = ()
-    was_killed: bool = False
+    is_stop_overdue: bool = False
 
 
 class RolloutView(View, frozen=True):

@@ -296,7 +296,7 @@ def test_privileged_container_is_created_alike(project):
 
 def test_compose_down_leaves_the_containers_of_orca_and_a_kill_names_init(project):
     name = f"{project.orca_name}-deaf"
-    service = {"image": WEB_IMAGE, "command": "sleep 999", "stop_grace_period": "1s"}
+    service = {"image": WEB_IMAGE, "command": "sleep 999", "stop_grace_period": "4s"}
     write_files(project.directory, {"deaf.yaml": json.dumps({"name": name, "services": {"app": service}})})
     project.orca("deploy", "-f", "deaf.yaml")
 

@@ -16,6 +16,7 @@ from node.network.firewall.port_decisions import served_ports
 from node.services.spec_adaptation import (
     adaptation_notes,
     with_append_only_setting,
+    with_project_spelling,
     with_relayed_ports,
     with_stored_marks,
 )
@@ -110,6 +111,15 @@ def test_web_ports_are_shared_without_failover_if_docker_could_not_publish_them(
     assert relayed(world, spec, held_ports=()) == ()
     assert relayed(world, spec, owner_uid=1000) == ()
     assert relayed(world, spec, is_confined=True) == ()
+
+
+@pytest.mark.parametrize(("first", "second"), [("my_shop", "my-shop"), ("my-shop", "my_shop"), ("my-shop", "other")])
+def test_project_keeps_the_spelling_of_its_first_deploy(first, second):
+    def spelled(name):
+        return replace(spec_of(), project="my-shop", labels=spec_of().labels | {"com.docker.compose.project": name})
+
+    world = FailoverWorld.running(spelled(first), schema=SCHEMA)
+    assert list(with_project_spelling(world.state, [spelled(second)])) == [spelled(first)]
 
 
 @pytest.mark.parametrize("mark", ["holds_calls", "is_tunnel"])
