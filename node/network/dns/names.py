@@ -75,7 +75,7 @@ def queries_for(name: str, caller: Service | None) -> list[ServiceQuery]:
 
     # Docker also resolves `NAME.NETWORK`, as a reverse lookup gives it. Compose's name of the network works too.
     for network in caller.networks:
-        for suffix in {f".{network.docker_name}", f".{network.identity.lower()}"}:
+        for suffix in dict.fromkeys((f".{network.docker_name}", f".{network.identity.lower()}")):
             if name.endswith(suffix):
                 queries.append(ServiceQuery(name.removesuffix(suffix), network.label, caller.project))
     return queries
