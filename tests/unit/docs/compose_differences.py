@@ -87,8 +87,9 @@ DIFFERENCES = (
     ),
     Difference(
         "Names",
-        "The node is the first name server, and a service has [more names](dns.md#names)",
-        "They lead to replicas on any node",
+        "The node is the first name server. A service has [more names](dns.md#names), which resolve to an address of "
+        "its own",
+        "They lead to replicas on any node, also after a rollout",
         (r"\S+ HostConfig\.Dns(Search|Options)?", r"\S+ Mounts\./etc/resolv\.conf\..*", NETWORK + "Links"),
     ),
     Difference(
