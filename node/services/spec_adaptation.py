@@ -122,7 +122,7 @@ def with_project_spelling(state: ClusterState, specs: Sequence[ServiceSpec]) -> 
 
     It is `my_shop` from a directory of that name but `my-shop` from a push, which must not replace the replicas.
     """
-    deployed = state.service_table.of_projects(*{spec.project for spec in specs})
+    deployed = state.service_table.of_projects(*dict.fromkeys(spec.project for spec in specs))
     spellings = {
         record.spec.project: compose_project_of(record.spec) for record in deployed if is_from_compose(record.spec)
     }

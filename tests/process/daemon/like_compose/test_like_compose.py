@@ -122,9 +122,15 @@ def ids(project):
     return {name: container["Id"] for name, container in containers_of(project.name).items()}
 
 
-def runs_again(project, name, patience_s):
+def runs_again(project, names, patience_s):
+    """Return whether one of the stopped containers `names` starts within `patience_s`."""
+
+    def is_running():
+        found = states(project)
+        return any(found[name]["Running"] for name in names)
+
     try:
-        return until(lambda: states(project)[name]["Running"], "it runs again", patience_s)
+        return until(is_running, "one runs again", patience_s)
     except WaitTimeoutError:
         return False
 
@@ -179,7 +185,7 @@ def play(project, *, up, restart, stop, start, down, restart_patience_s):
         facts[f"{dependent} starts after {needed}"] = is_later
 
     docker("kill", f"{project.name}-named")
-    facts["process_options-1 runs after docker kill"] = runs_again(project, "process_options-1", restart_patience_s)
+    facts["process_options-1 runs after docker kill"] = runs_again(project, ["process_options-1"], restart_patience_s)
 
     volumes = [mount["Name"] for mount in containers_of(project.name)["storage-1"]["Mounts"] if "Name" in mount]
     down()
@@ -209,17 +215,13 @@ def play_update(project, up):
 
 def play_tools(project, up):
     """Do what tools with Docker's socket do, such as those that stop a database for its backup."""
-    named, web = f"{project.name}-named", f"{project.name}-web-1"
-    docker("stop", named, web)
-    time.sleep(SETTLING_S)
-    facts = {"run after docker stop": [states(project)[name]["Running"] for name in ("process_options-1", "web-1")]}
+    replicas = ("process_options-1", "web-1")
+    docker("stop", f"{project.name}-named", f"{project.name}-web-1")
+    facts = {"either runs after docker stop": runs_again(project, replicas, SETTLING_S)}
 
-    docker("start", named)
+    docker("start", f"{project.name}-named")
     up()
-    facts["run after docker start and up"] = [
-        states(project)[name]["Running"] for name in ("process_options-1", "web-1")
-    ]
-
+    facts["run after docker start and up"] = [states(project)[name]["Running"] for name in replicas]
     return facts
 
 
