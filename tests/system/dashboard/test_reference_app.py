@@ -155,7 +155,7 @@ def test_create_does_not_overwrite_the_service_of_a_colleague(cluster, page):
 
 def test_pasted_file_goes_to_the_chosen_project_and_never_gets_an_empty_password(blog, page):
     compose = "name: blog\n" + blog.host.path("blog/compose.yaml").read_text()
-    compose = re.sub(r" *- \./uploads.*\n", "", compose).replace("restart: always", "container_name: x", 1)
+    compose = re.sub(r" *- \./uploads.*\n", "", compose).replace("restart: always", "cpu_count: 1", 1)
 
     paste(page, compose, "staging")
     page.see("[role=alert]", "Line", "'DB_PASSWORD' is not set")
@@ -163,7 +163,7 @@ def test_pasted_file_goes_to_the_chosen_project_and_never_gets_an_empty_password
     filled = compose.replace("${DOMAIN}", "staging.test").replace("${WORDPRESS_VERSION}", "6.1").replace("$", "x")
     paste(page, filled, "staging")
     page.see(".plan", "staging/db", "Create")
-    page.see(".notice.warn", "container_name")
+    page.see(".notice.warn", "cpu_count")
     assert not [text for text in page.texts(".plan strong") if "blog" in text]
 
     # The project has stored the `.env` of its last deploy.
