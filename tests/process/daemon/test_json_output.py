@@ -263,11 +263,11 @@ def test_exec_reports_output_by_stream_and_exit_code(node: Node) -> None:
 def test_plan_and_deploy_list_the_warnings_of_the_loader_and_the_node(wasm_node: Node) -> None:
     def compose(*names):
         options = "image: absent, pull_policy: never, scale: 0"
-        services = "".join(f"  {one}: {{{options}, container_name: the-{one}}}\n" for one in names)
+        services = "".join(f"  {one}: {{{options}, cpu_count: 1}}\n" for one in names)
         return wasm_node.file("tidy/compose.yaml", f"services:\n{services}")
 
     shown(wasm_node, ChangeOutcome, "deploy", compose("app", "db", "mailer"), "--detach")
     for shape, *args in ((PlanReply, "plan"), (ChangeOutcome, "deploy", "--detach")):
         warnings = "\n".join(shown(wasm_node, shape, *args, compose("app", "db")).warnings)
-        assert (warnings.count("container_name"), warnings.count("tidy/mailer")) == (1, 1)
+        assert (warnings.count("cpu_count"), warnings.count("tidy/mailer")) == (1, 1)
     wasm_node.cli("rm", "--yes", "tidy/app", "tidy/db", "tidy/mailer").good()
