@@ -176,11 +176,7 @@ def heal(node: Node, name: str, disruption: str) -> None:
     """Deploy a service, disrupt its container, and wait for a new run that is ready."""
     node.cli("deploy", node.file("service.toml", container(name, say=name))).good()
     (before,) = node.started_at(service=f"default/{name}").items()
-    if disruption == "exit":
-        docker("exec", before[0], "kill", "-TERM", "1")
-        docker("kill", "--signal", "TERM", before[0])
-    else:
-        docker(*disruption.split(), before[0])
+    docker(*disruption.split(), before[0])
 
     def healed() -> bool:
         now = node.started_at(service=f"default/{name}")
@@ -189,7 +185,7 @@ def heal(node: Node, name: str, disruption: str) -> None:
     until(healed, f"healed after {disruption}")
 
 
-@pytest.mark.parametrize("disruption", ["kill", "rm -f", "stop -t 0"])
+@pytest.mark.parametrize("disruption", ["kill", "rm -f", "restart -t 0"])
 def test_manually_disrupted_container_recovers(node: Node, disruption: str) -> None:
     name = f"hurt-{disruption.split(maxsplit=1)[0]}"
     heal(node, name, disruption)

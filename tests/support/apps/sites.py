@@ -232,6 +232,7 @@ class Comments(Site):
     def releases(self):
         self.replicas("isso")
         response, _ = self.write(self.cluster.live[0], "which release is this?")
+        assert "set-cookie" in response.headers, response
         return {int(re.search(r"Max-Age=(\d+)", response.headers["set-cookie"])[1]) // 60}
 
     def write(self, host, row):
