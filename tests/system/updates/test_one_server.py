@@ -52,6 +52,8 @@ def site(cluster):
     site.timeout_s = DOWNTIME_S
     site.edit("compose.yaml", r"x-orca:\n.*", 'ports: ["8081:8080"]')
     site.install()
+    # Without a health check, the first deploy does not wait for the port.
+    wait_for(lambda: site.request("/info").status == 200, "Isso listens")
     return site
 
 
