@@ -17,7 +17,8 @@ import pytest
 from tests.support.ports import free_port
 from tests.support.waiting import until
 
-ZONE = "example.test"
+ZONE = "example.net"
+"""A public name, because only that gets a certificate without a setting."""
 KNOTD = shutil.which("knotd") or shutil.which("/usr/sbin/knotd")
 needs_knot = pytest.mark.skipif(not KNOTD, reason="needs Debian's knot")
 CONFIG = """
