@@ -1,6 +1,6 @@
 """Collect a file's problems so that they can be reported together."""
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from typing import Final
 
 import msgspec
@@ -106,12 +106,6 @@ class Findings:
             self.refuse(line, "", f"variable {shown(name)} is not set", "its value, or ${secrets.NAME}", file=file)
         else:
             self.ignore(line, "", f"variable {shown(name)} is not set; using an empty string", file=file)
-
-
-def warning_texts(ignored: Sequence[Problem]) -> tuple[str, ...]:
-    """Return the warnings as text. The one about `container_name`, which most services have, is given once."""
-    repeated = set([one for one in ignored if one.key.endswith(".container_name")][1:])
-    return tuple(str(one) for one in ignored if one not in repeated)
 
 
 def is_over_budget(error: InvalidSpecError) -> bool:

@@ -127,7 +127,6 @@ def _read_file(content: bytes, media: str, query: SpecsQuery, stored: ProjectVar
 
 
 def _to_deploy(loaded: LoadedFile) -> SentDeploy:
-    from orca.specs.error_collector import warning_texts
 
     if loaded.builds:
         raise InvalidRequestError(
@@ -141,7 +140,7 @@ def _to_deploy(loaded: LoadedFile) -> SentDeploy:
         keep=loaded.disabled,
         credentials=loaded.credentials,
     )
-    return SentDeploy(request, loaded.blobs, warning_texts(loaded.ignored))
+    return SentDeploy(request, loaded.blobs, tuple(map(str, loaded.ignored)))
 
 
 def _check_project(specs: Sequence[ServiceSpec], chosen: ProjectName | None) -> None:

@@ -18,7 +18,7 @@ from orca.model.spec.service import ServiceSpec
 from orca.specs.compose_options import ComposeOptions
 from orca.specs.compose_overrides import is_override_of
 from orca.specs.compose_project_name import ProjectNames
-from orca.specs.error_collector import is_over_budget, warning_texts
+from orca.specs.error_collector import is_over_budget
 from orca.specs.file_loader import load_path
 from orca.specs.local_files import read_bounded, read_env_files
 from orca.specs.relative_binds import RelativeBind
@@ -140,7 +140,7 @@ def _combine(loaded: Mapping[tuple[str, ...], LoadedFile], *, checkout: Path | N
     )
     read = [path for one in loaded.values() for path in (*one.documents, *one.sources)]
     unread = {files: find_unread_files(Path(files[0]), read) for files in loaded if files != ("-",)}
-    warnings = warning_texts([each for one in loaded.values() for each in one.ignored])
+    warnings = tuple(str(problem) for file in loaded.values() for problem in file.ignored)
     for files, found in unread.items():
         warnings += _unread_warning(Path(files[0]), loaded[files], found, is_pushed=checkout is not None)
     given = msgspec.structs.replace(given, warnings=warnings)

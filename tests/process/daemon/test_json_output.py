@@ -269,5 +269,5 @@ def test_plan_and_deploy_list_the_warnings_of_the_loader_and_the_node(wasm_node:
     shown(wasm_node, ChangeOutcome, "deploy", compose("app", "db", "mailer"), "--detach")
     for shape, *args in ((PlanReply, "plan"), (ChangeOutcome, "deploy", "--detach")):
         warnings = "\n".join(shown(wasm_node, shape, *args, compose("app", "db")).warnings)
-        assert (warnings.count("Windows containers"), warnings.count("tidy/mailer")) == (1, 1)
+        assert (warnings.count("cpu_count"), warnings.count("tidy/mailer")) == (2, 1)
     wasm_node.cli("rm", "--yes", "tidy/app", "tidy/db", "tidy/mailer").good()
