@@ -13,12 +13,14 @@ from orca.model.replicas.allocation import DesiredStatus
 
 
 async def restart_stopped(replica: ReplicaDriver, proposer: Proposer, reply: ChangeReply, by: Author) -> ChangeReply:
-    """Restart the services of `reply` that have such a replica. Return `reply` with those changes."""
+    """Restart each service of `reply` in which `docker stop` has stopped a replica. Add those changes to `reply`."""
     services = [change.service for change in reply.changes if change.action is not ChangeAction.REMOVE]
     changes = {change.service: change for change in reply.changes}
     for service in _with_stopped_replicas(replica, services):
-        present = replica.state.services[service].current.template
-        template = restarted_template(replica.state, present, proposer.request_id())
+        record = replica.state.services.get(service)
+        if record is None:
+            continue  # it was removed while an earlier restart was being committed
+        template = restarted_template(replica.state, record.current.template, proposer.request_id())
         outcome = await proposer.commit(RestartService(**proposer.stamp(by, None), service=service, template=template))
         changes |= {change.service: change for change in outcome.changes}
     return replace(reply, changes=tuple(changes.values()))

@@ -36,7 +36,7 @@ def _without_container_name(spec: ServiceSpec) -> dict[str, str]:
 def container_labels(spec: ServiceSpec, slot: int, *, is_one_off: bool) -> dict[str, str]:
     """Return the labels of `spec` as the container in `slot` gets them.
 
-    They lack Compose's `config-hash`, without which `docker compose down` leaves a container alone.
+    Compose's `config-hash` is left out, because `docker compose down` removes only the containers that have it.
     """
     if not is_from_compose(spec):
         return dict(spec.labels)
